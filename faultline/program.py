@@ -207,7 +207,7 @@ def commands() -> Collection:
 def _task(command: Command) -> Any:
     options = {option.name: option for option in command.parameters}
     common = {"inventory": INVENTORY, "json": JSON} if command.cluster else {"json": JSON}
-    help = {name: option.annotation.__metadata__[0] for name, option in options.items()} | common
+    help = {name: option.annotation.__metadata__[-1] for name, option in options.items()} | common
     defaults = {name: option.default for name, option in options.items()}
     defaults |= {"inventory": None} if command.cluster else {}
     defaults["json"] = False

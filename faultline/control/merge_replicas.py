@@ -6,10 +6,10 @@ state file. On a host the file is temporary, and is removed even after a failure
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from faultline.control import user_file
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.host_file import host_file
@@ -40,21 +40,7 @@ def export(cluster: Cluster, source: str, path: Path, job: str) -> Answer:
         content = remote.get()
     if len(content) != answer["bytes"]:
         raise HostError(source, f"sent {len(content)} bytes of a file of {answer['bytes']}")
-    unfinished = path.with_name(f"{path.name}.part")
-    try:
-        with unfinished.open("wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        unfinished.replace(path)
-        # Sync the folder as well: else a power cut may lose the file's name.
-        folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
-    finally:
-        unfinished.unlink(missing_ok=True)
+    user_file.write(path, content)
     return answer
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 
 import psutil
 
+from faultline.control import user_file
 from faultline.control.formats import format_duration, format_size
 from faultline.experiments.figures import Result
 from faultline.experiments.lab import FaultMissed, LabCluster
@@ -137,10 +138,8 @@ def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
 
 
 def save(folder: Path, result: Result) -> None:
-    path = folder / f"{result.name}.json"
-    scratch = path.with_suffix(".new")
-    scratch.write_text(json.dumps(result.as_dict(), indent=1) + "\n")
-    scratch.replace(path)
+    text = json.dumps(result.as_dict(), indent=1) + "\n"
+    user_file.write(folder / f"{result.name}.json", text.encode())
 
 
 def machine() -> str:

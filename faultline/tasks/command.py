@@ -8,7 +8,7 @@ options of several commands. Annotations are read, so these modules do not postp
 import inspect
 import os
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import wraps
 from importlib import import_module
@@ -21,14 +21,29 @@ Answer = dict[str, Any]
 Options = dict[str, Any]
 P = ParamSpec("P")
 
+
+@dataclass(frozen=True)
+class Value:
+    """The kind of an option's value. Help shows ``name``, by default the option's own. An option
+    with a ``separator`` takes several items in one value, and in Python a list of them."""
+
+    name: str = ""
+    separator: str = ""
+
+
 #: Types that options accept in Python. The command checks the value as if it were typed.
 Text = str | None
-Number = float | str | None
-Duration = float | str | None
-File = str | os.PathLike[str] | None
+Number = Annotated[float | str | None, Value("NUMBER")]
+Percent = Annotated[float | str | None, Value("PERCENT")]
+Duration = Annotated[float | str | None, Value("DURATION")]
+File = Annotated[str | os.PathLike[str] | None, Value("PATH")]
 Files = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
+Globs = Annotated[Files, Value("GLOB")]
+Several = str | Sequence[str] | None
+Hosts = Annotated[Several, Value("HOSTS", ",")]
+Names = Annotated[Several, Value("NAMES", ",")]
 
-Limit = Annotated[Text, "only these hosts: h1,h2"]
+Limit = Annotated[Hosts, "only these hosts: h1,h2"]
 Job = Annotated[Text, "job name (default: the latest job)"]
 Seed = Annotated[Number, "random seed: the same seed repeats the same choices"]
 DryRun = Annotated[bool, "print what would be done, do nothing"]
@@ -81,16 +96,31 @@ class Command:
         return code
 
     def words(self, *values: Any, **options: Any) -> Iterator[str]:
-        """Yield the words of the command line that equals a call in Python."""
-        names = [parameter.name for parameter in self.parameters]
+        """Yield the words of the command line that equals a call in Python.
+
+        Raises Error for a list that the option cannot take whole, or that would mean its default.
+        """
+        declared = {parameter.name: parameter for parameter in self.parameters}
+        given = {**dict(zip(declared, values, strict=False)), **options}
         yield self.name
-        for name, value in {**dict(zip(names, values, strict=False)), **options}.items():
+        for name, value in given.items():
             option = f"--{name.strip('_').replace('_', '-')}"
             if value is True:
                 yield option
             elif value is not None and value is not False:
-                is_one = isinstance(value, str | os.PathLike | float | int)
-                yield from (f"{option}={item}" for item in ([value] if is_one else value))
+                is_one = isinstance(value, str) or not isinstance(value, Iterable)
+                items = [str(item) for item in ([value] if is_one else value)]
+                if name in declared and declared[name].default != ():  # it is not repeatable
+                    items = [self._joined(declared[name], items)]
+                yield from (f"{option}={item}" for item in items)
+
+    def _joined(self, parameter: inspect.Parameter, items: list[str]) -> str:
+        separator = value_of(parameter).separator
+        if not items:
+            raise Error(f"{self.name}: {parameter.name} is an empty list: name at least one")
+        if len(items) > 1 and not separator:
+            raise Error(f"{self.name}: {parameter.name} takes one value, not {len(items)}")
+        return separator.join(items)
 
     def parse(self, words: Sequence[str]) -> Options:
         """Return the options as the command line of ``words`` after the command's name sets them.
@@ -103,6 +133,8 @@ class Command:
         for parameter in self.parameters:
             kind = {False: "store_true", (): "append"}.get(parameter.default, "store")
             option = f"--{parameter.name.strip('_').replace('_', '-')}"
+            if kind == "store" and [word.partition("=")[0] for word in words].count(option) > 1:
+                raise UsageError(f"{self.name}: {option} is given twice")
             default = parameter.default
             if default == ():
                 default = []
@@ -116,6 +148,12 @@ class Command:
         if rest:
             raise UsageError(f"{self.name}: {rest[0]!r} is not one of its options")
         return vars(options)
+
+
+def value_of(parameter: inspect.Parameter) -> Value:
+    """Return the kind of value that an option's annotation declares."""
+    kinds = [note for note in parameter.annotation.__metadata__ if isinstance(note, Value)]
+    return kinds[-1] if kinds else Value()
 
 
 def command(

@@ -1,19 +1,26 @@
 """Commands that break something, and those that end it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Annotated, TypedDict, Unpack
 
 from faultline.tasks.command import (
     DryRun,
     Duration,
+    Hosts,
+    Names,
     Number,
     Options,
+    Percent,
     Seed,
+    Several,
     Text,
+    Value,
     command,
     lasting,
-)  # fmt: skip
+)
 
+Links = Annotated[Several, Value("FROM:TO", ",")]
+Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", ",")]
 For = Annotated[
     Duration, "fault duration, after which it ends by itself: 90 or 90s, 20m, 1h (default: 60 s)"
 ]
@@ -58,8 +65,8 @@ class LastingProcess(Process, total=False):
 
 
 class Limits(TypedDict, total=False):
-    cpu: Annotated[Number, "CPU limit in percent of one core: 50 is half a core"]
-    to: Annotated[Text, "CPU limit relative to the current, measured CPU time: 50%"]
+    cpu: Annotated[Percent, "CPU limit in percent of one core: 50 is half a core"]
+    to: Annotated[Percent, "CPU limit relative to the current, measured CPU time: 50%"]
     unmeasured: Annotated[bool, "do not measure the effect, which takes some seconds"]
 
 
@@ -302,26 +309,28 @@ class FaultCommands:
         self,
         *,
         isolate: Annotated[
-            Text, "hosts to cut off from every other host: h2,h3 (default: the last)"
+            Hosts, "hosts to cut off from every other host: h2,h3 (default: the last)"
         ] = None,
-        groups: Annotated[Text, "groups that stay connected inside: 'h1|h2,h3'"] = None,
-        one_way: Annotated[Text, "one-way cuts: h1:h2 drops packets from h1 to h2"] = None,
+        groups: Annotated[
+            Several, Value("GROUPS", "|"), "groups that stay connected inside: 'h1|h2,h3'"
+        ] = None,
+        one_way: Annotated[Links, "one-way cuts: h1:h2 drops packets from h1 to h2"] = None,
         links: Annotated[
-            Text, "worker-to-Redis cuts: h1:h2 cuts h1's workers off from h2's Redis"
+            Links, "worker-to-Redis cuts: h1:h2 cuts h1's workers off from h2's Redis"
         ] = None,
         ring: Annotated[
             bool, "majority ring: each host receives from a different majority (3+ hosts)"
         ] = False,
         random: Annotated[bool, "random set of one-way cuts"] = False,
         seed: Seed = None,
-        loss: Annotated[Number, "packet loss in percent, instead of a full cut"] = None,
+        loss: Annotated[Percent, "packet loss in percent, instead of a full cut"] = None,
         rate: Annotated[Text, "bandwidth limit, instead of a cut: 1mbit"] = None,
         delay: Annotated[
             Duration, "packet delay, instead of a cut: 50ms (kernels with netem)"
         ] = None,
         jitter: Annotated[Duration, "random variation of --delay: 10ms"] = None,
         port: Annotated[
-            Number, "only packets from or to these TCP and UDP ports: 7000 or 7000,7001"
+            Ports, "only packets from or to these TCP and UDP ports: 7000 or 7000,7001"
         ] = None,
         unmeasured: Annotated[bool, "do not measure the effect"] = False,
         for_: For = None,
@@ -351,7 +360,7 @@ class FaultCommands:
     def heal(
         self,
         *,
-        only: Annotated[Text, "fault IDs from fab status: partition-1a2b3c,..."] = None,
+        only: Annotated[Names, "fault IDs from fab status: partition-1a2b3c,..."] = None,
         all: Annotated[bool, "end all faults, not only partitions"] = False,
     ) -> None:
         """End partitions, and prove that all hosts connect again.

@@ -2,7 +2,7 @@
 
 from typing import Annotated
 
-from faultline.tasks.command import Duration, Job, Limit, Number, Text, command
+from faultline.tasks.command import Duration, File, Job, Limit, Number, Text, command
 
 
 class HostCommands:
@@ -152,7 +152,7 @@ class HostCommands:
         self,
         *,
         port: Annotated[Number, "port; 0 picks a free one (default: 8787)"] = 8787,
-        token_file: Annotated[Text, "file with the access token (default: random token)"] = None,
+        token_file: Annotated[File, "file with the access token (default: random token)"] = None,
         open: Annotated[bool, "show the page in a browser"] = False,
     ) -> None:
         """Serve a web page that watches, breaks and heals the cluster.

@@ -7,16 +7,20 @@ from faultline.tasks.command import (
     Duration,
     File,
     Files,
+    Globs,
     Job,
     Number,
     Seed,
     Text,
+    Value,
     command,
-)  # fmt: skip
+)
 
 Tokenizer = Annotated[Text, "tokenizer: whitespace (default), letters, tweets-csv"]
 EncodingErrors = Annotated[
-    Text, "invalid UTF-8: strict (default) fails the split, replace substitutes U+FFFD"
+    Text,
+    Value("MODE"),
+    "invalid UTF-8: strict (default) fails the split, replace substitutes U+FFFD",
 ]
 Top = Annotated[Number, "number of words to show at the end; 0 for none, or all (default: 10)"]
 
@@ -29,7 +33,7 @@ class JobCommands:
         self,
         *,
         input: Annotated[
-            Files,
+            Globs,
             "files to count: a quoted glob, repeatable; ** matches subfolders, {a,b} a or b",
         ] = (),
         name: Annotated[
@@ -39,7 +43,7 @@ class JobCommands:
         tokenizer: Tokenizer = None,
         encoding_errors: EncodingErrors = None,
         split_size: Annotated[
-            Number, "split size: auto (default), or bytes: 65536, 8MB (10^6), 8MiB"
+            Number, Value("SIZE"), "split size: auto (default), or bytes: 65536, 8MB (10^6), 8MiB"
         ] = None,
         local: Annotated[
             bool, "hosts hold different files: each counts its own that match"
@@ -61,6 +65,7 @@ class JobCommands:
         ] = None,
         commit: Annotated[
             Text,
+            Value("METHOD"),
             "commit method: delta (default); fcall, pipeline, per-word to compare, only with"
             " replication = single",
         ] = None,
@@ -82,7 +87,7 @@ class JobCommands:
     def stream(
         self,
         *,
-        input: Annotated[Files, "files to send: a quoted glob; repeatable"] = (),
+        input: Annotated[Globs, "files to send: a quoted glob; repeatable"] = (),
         watch: Annotated[
             File, "folder to watch instead of --input; each new file is sent once complete"
         ] = None,
@@ -143,7 +148,7 @@ class JobCommands:
         app: Annotated[
             File, "Python file with map and reduce, or an app that comes along: wordcount"
         ] = None,
-        input: Annotated[Files, "input files: a quoted glob; repeatable"] = (),
+        input: Annotated[Globs, "input files: a quoted glob; repeatable"] = (),
         output: Annotated[File, "a new folder, or a URL such as s3://bucket/words"] = None,
         arg: Annotated[Files, "KEY=VALUE, an argument of the app; repeatable"] = (),
         reader: Annotated[
@@ -189,7 +194,7 @@ class JobCommands:
         self,
         *,
         input: Annotated[
-            Files, "files to retract: a quoted glob; may name deleted files; repeatable"
+            Globs, "files to retract: a quoted glob; may name deleted files; repeatable"
         ] = (),
         job: Job = None,
         no_wait: Annotated[bool, "return when it has begun"] = False,

@@ -2,7 +2,7 @@
 
 from typing import Annotated
 
-from faultline.tasks.command import File, Files, Job, Number, Text, command
+from faultline.tasks.command import File, Files, Hosts, Job, Number, Several, Text, Value, command
 
 
 class ResultCommands:
@@ -25,7 +25,7 @@ class ResultCommands:
     def count(
         self,
         *,
-        words: Annotated[Text, "the words, separated by spaces"] = None,
+        words: Annotated[Several, Value("WORDS", " "), "the words, separated by spaces"] = None,
         word: Annotated[Files, "one literal word, possibly empty or with spaces; repeatable"] = (),
         job: Job = None,
     ) -> None:
@@ -59,7 +59,7 @@ class ResultCommands:
         job: Job = None,
         limit: Annotated[Number, "number of differences to show (default: 10)"] = None,
         without: Annotated[
-            Text, "permanently lost hosts to leave out: h2; other hosts recount their files"
+            Hosts, "permanently lost hosts to leave out: h2; other hosts recount their files"
         ] = None,
     ) -> None:
         """Recount all inputs serially, and compare every replica.
@@ -74,8 +74,8 @@ class ResultCommands:
         self,
         *,
         job: Annotated[Text, "job name (default: all jobs)"] = None,
-        from_: Annotated[Text, "copy from these replicas only: h1,h2"] = None,
-        to: Annotated[Text, "copy to these replicas only: h3"] = None,
+        from_: Annotated[Hosts, "copy from these replicas only: h1,h2"] = None,
+        to: Annotated[Hosts, "copy to these replicas only: h3"] = None,
         check: Annotated[bool, "compare, copy nothing"] = False,
     ) -> None:
         """Compare the replicas, and copy what some of them lack.
@@ -91,9 +91,9 @@ class ResultCommands:
     def merge_counters(
         self,
         *,
-        from_: Annotated[Text, "merge what these replicas have: h1,h2"] = None,
-        to: Annotated[Text, "into these replicas: h3"] = None,
-        export: Annotated[Text, "write what this replica has to --file: h1"] = None,
+        from_: Annotated[Hosts, "merge what these replicas have: h1,h2"] = None,
+        to: Annotated[Hosts, "into these replicas: h3"] = None,
+        export: Annotated[Text, Value("HOST"), "write what this replica has to --file: h1"] = None,
         file: Annotated[File, "file that --export writes, on this machine"] = None,
         import_: Annotated[File, "file that --export wrote, to merge into --to"] = None,
         job: Annotated[Text, "job name (default: all jobs)"] = None,

@@ -2,7 +2,7 @@
 
 from typing import Annotated
 
-from faultline.tasks.command import Duration, File, Number, Text, command
+from faultline.tasks.command import Duration, File, Names, Number, Text, Value, command
 
 Quick = Annotated[bool, "little text and short runs"]
 Runs = Annotated[Number, "number of runs of each arm (default: 3; with --quick: 1)"]
@@ -62,14 +62,18 @@ class StudyCommands:
             " (always with counting = false)",
         ] = None,
         faults: Annotated[
-            Text, "fault types: kill-worker,partition,... or kill,pause,... (default: all)"
+            Names, "fault types: kill-worker,partition,... or kill,pause,... (default: all)"
         ] = None,
         interval: Annotated[Duration, "mean seconds between two faults (default: 5)"] = 5,
         intensity: Annotated[Number, "number of faults that begin at once (default: 1)"] = 1,
         runs: Annotated[Number, "number of runs; the seed increases by 1 (default: 1)"] = 1,
         schedule: Annotated[File, "scenario file, or built-in scenario: lab1, ..."] = None,
-        replay: Annotated[Text, "earlier chaos run to replay (name from fab runs)"] = None,
-        input: Annotated[File, "files to count: a quoted glob (default: generated)"] = None,
+        replay: Annotated[
+            Text, Value("RUN"), "earlier chaos run to replay (name from fab runs)"
+        ] = None,
+        input: Annotated[
+            File, Value("GLOB"), "files to count: a quoted glob (default: generated)"
+        ] = None,
         no_shrink: Annotated[bool, "do not look for the smallest scenario that fails"] = False,
     ) -> None:
         """Inject random faults under load, and check every count.
@@ -97,11 +101,13 @@ class StudyCommands:
             File, "submission (folder with worker.py), or a folder or archive of submissions"
         ] = None,
         *,
-        data: Annotated[Text, "files to count: a quoted glob (default: generated tweets)"] = None,
+        data: Annotated[
+            Text, Value("GLOB"), "files to count: a quoted glob (default: generated tweets)"
+        ] = None,
         runs: Annotated[Number, "number of runs under each fault (default: 10)"] = 10,
         all_runs: Annotated[bool, "continue with the runs under a fault after a failure"] = False,
         lab: Annotated[Number, "test what this lab asks for: 1, 2, 3 or 4"] = None,
-        faults: Annotated[Text, "faults to test (default: none,crash,slow,redis)"] = None,
+        faults: Annotated[Names, "faults to test (default: none,crash,slow,redis)"] = None,
         points: Annotated[File, "TOML file with points for faults, such as: crash = 5"] = None,
         timeout: Annotated[Duration, "time limit of a run (default: 300 s)"] = 300,
         seed: Annotated[Number, "random seed of the first run (default: 1)"] = 1,

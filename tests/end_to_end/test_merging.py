@@ -136,3 +136,23 @@ def test_what_goes_wrong(cluster: TestCluster, job: dict[str, Any], folder: Path
             state.write_bytes(data)
             done = script(cluster, "merge_counters", *command, code=2)
             assert "h3" in (done.stdout + done.stderr)
+
+
+def test_nothing_is_destroyed_by_mistake(
+    cluster: TestCluster, job: dict[str, Any], folder: Path
+) -> None:
+    # Given a device as the file of an export; expect it to stay one
+    subprocess.run(["mknod", folder / "null", "c", "1", "3"], check=True)
+    refused = cluster.fab("merge-counters", "--export", "h1", "--file", f"{folder}/null", code=2)
+    assert "is a device" in refused.stderr
+    assert (folder / "null").is_char_device()
+    # Given a folder with the name of a job's intermediate files; expect a refusal
+    (folder / ".git").mkdir()
+    refused = cluster.fab(
+        "map-reduce", "--engine", "cluster", "--app", "wordcount", "--input", f"{folder}/*.txt",
+        "--output", f"{folder}/out", "--folder", str(folder), "--name", "git", code=2,
+    )  # fmt: skip
+    assert ".git exists, and is no folder of a job" in refused.stderr
+    # Given an empty name, as from a variable that is not set; expect the latest job to stay
+    cluster.fab("delete-job", "--job", "", code=2)
+    assert cluster.json("top")["job"] == job["job"]

@@ -68,6 +68,10 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
     existed = job.folder.exists()
     if not existed:
         job.make_folder()
+    elif not (job.folder / "notes").is_dir():  # the folder is removed at the end
+        raise FileExistsError(
+            f"{job.folder} exists, and is no folder of a job: choose another --name or --folder"
+        )
     return {"reader": reader, "splittable": reader in SPLITTABLE, "known": existed}
 
 

@@ -59,6 +59,8 @@ def export(replica: Replica, job: str, out: Path) -> dict[str, Any]:
                 f"nothing is written: run fab read-repair --job {spec.name} first"
             )
     try:
+        if out.is_symlink() or (out.exists() and not out.is_file()):
+            raise StateError(f"{out}: cannot be written: it is a link, or no regular file")
         with atomic_file.replacing(out, mode=0o600) as file:
             dots = _write(Path(file.name), replica, specs)
             size = os.fstat(file.fileno()).st_size

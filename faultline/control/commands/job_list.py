@@ -66,7 +66,7 @@ def delete_job(
     as_json: bool,
 ) -> int:
     inventory = open_inventory(inventory_path)
-    if [job, older_than, all_but].count(None) != 2:
+    if [job, older_than, all_but].count(None) != 2 or job == "":
         raise UsageError(
             "say which jobs, by one of --job NAME, --older-than 7d (ended jobs that started before "
             "then) and --all-but 10 (ended jobs that are not among the latest 10)"

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from faultline.control import merge_replicas
+from faultline.control import merge_replicas, user_file
 from faultline.control.cluster import Answer, Cluster, HostError, require_counting
 from faultline.control.formats import plural
 from faultline.control.read_repair import replica_names
@@ -115,6 +115,7 @@ def _writable_file(typed: Typed) -> Path:
     path = Path(typed or "")
     if not typed or path.is_dir() or not path.parent.is_dir():
         raise UsageError(f"--file {typed!r}: allowed is a file in a folder that exists")
+    user_file.require_regular(path)
     return path
 
 

@@ -16,6 +16,8 @@ from provision.exit_codes import UsageError
 BRACES = re.compile(r"(?<!\[)\{([^{}]*,[^{}]*)\}")
 #: A sequence such as `{1..9}`, which shells expand and this module refuses.
 SEQUENCE = re.compile(r"(?<!\[)\{\w+\.\.\w+\}")
+#: Hosts get all globs in one argument, which Linux limits to 128 KiB.
+MOST_BYTES = 130_000
 
 
 def joined(typed: Sequence[str]) -> str:
@@ -32,7 +34,13 @@ def joined(typed: Sequence[str]) -> str:
         if (sequence := SEQUENCE.search(path)) and not os.path.exists(path):
             raise UsageError(f"--input {text!r}: instead of {sequence[0]} write [0-9], or {{a,b}}")
         patterns += [path] if os.path.exists(path) else _alternatives(path)
-    return "\n".join(dict.fromkeys(patterns))
+    globs = "\n".join(dict.fromkeys(patterns))
+    if len(os.fsencode(globs)) > MOST_BYTES:
+        raise UsageError(
+            f"--input: the names of {len(patterns):,} inputs take more than {MOST_BYTES:,} bytes;"
+            " name them by a pattern: --input '/path/*.txt'"
+        )
+    return globs
 
 
 def format_globs(patterns: str) -> str:

@@ -144,6 +144,8 @@ class RunFolders:
         with self.as_owner():
             for run in old:
                 shutil.rmtree(run.path)
+            if link.exists() and not link.is_symlink():
+                return  # a file of the user's has this name
             if remaining:
                 new_link.symlink_to(remaining[0].name)
                 new_link.replace(link)

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from faultline.control import user_file
 from faultline.grader.cells import cells
 from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import earned, total
@@ -56,11 +57,10 @@ def write(folder: Path, records: Sequence[Record], points: Mapping[str, float]) 
     writer.writerows(map(cells, table))
     # A spreadsheet recognises UTF-8 by its byte order mark.
     data = text.getvalue().encode("utf-8-sig", errors="backslashreplace")
-    path, scratch = folder / GRADES, folder / f"{GRADES}.new"
-    if path.exists() and path.read_bytes() == data:
+    path = folder / GRADES
+    if path.is_file() and path.read_bytes() == data:
         return False
-    scratch.write_bytes(data)
-    scratch.replace(path)
+    user_file.write(path, data)
     return True
 
 
