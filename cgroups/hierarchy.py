@@ -7,6 +7,7 @@ the kernel's rules in them.
 from __future__ import annotations
 
 import errno
+import math
 import os
 import re
 import subprocess
@@ -14,7 +15,9 @@ import time
 from abc import ABC, abstractmethod
 from pathlib import Path
 
-PERIOD_US = 100_000  # microseconds, the kernel's default: a limit is enforced 10 times a second
+PERIOD_US = 100_000  # microseconds, the kernel's default
+LEAST_QUOTA_US = 1_000  # the kernel refuses less
+TICK_US = 4_000  # most kernels charge CPU time this often; shorter periods give less than the limit
 NAME = re.compile(r"[a-z0-9][a-z0-9_.-]*(/[a-z0-9][a-z0-9_.-]*)*")
 LEAVE_SECONDS = 10.0  # longest wait for a killed process to leave its group
 POLL_SECONDS = 0.02
@@ -167,9 +170,18 @@ class Hierarchy(ABC):
         path.rmdir()
 
 
+def period_us(percent: float) -> int:
+    """Return the shortest period, in whole milliseconds, that the kernel allows for a limit.
+
+    Work that fits into one quota is not slowed at all, and a split may take only milliseconds. A
+    limit of a core or more slows no single thread, and keeps the default.
+    """
+    return PERIOD_US if percent >= 100 else max(TICK_US, LEAST_QUOTA_US * math.ceil(100 / percent))
+
+
 def quota_us(percent: float) -> int:
     """Return the microseconds of CPU time in each period that are `percent` of one core."""
-    return round(percent * PERIOD_US / 100)
+    return round(percent * period_us(percent) / 100)
 
 
 def percent_of(quota: int, period: int) -> float:

@@ -1,8 +1,10 @@
 """The limit of a group that is a folder: a loop stops its processes and continues them.
 
-In each period they may run until their CPU clocks say that they have used their share, and stand
-still for the rest. The loop has a guard, which starts another if it is killed; the loop takes the
-guard's place if that is killed. If both are, the next use of the group starts them.
+They run until their CPU clocks say that they have used more than their share, and stand still until
+that is made up for. They can save next to nothing while idle, so short work is slowed too.
+
+The loop has a guard, which starts another if it is killed; the loop takes the guard's place if that
+is killed. If both are, the next use of the group starts them.
 """
 
 from __future__ import annotations
@@ -17,10 +19,9 @@ from cgroups.members import Process, cpu_ns, members, read, resume, send
 
 LIMIT = "limit"  # the file with percent of one core
 THROTTLED = "throttled"  # a file without content: its size is the number of periods
-PERIOD_NS = 100_000_000
-LEAST_NS = 5_000_000  # between two looks at the clocks; what is used too much, later periods lack
+PERIOD_NS = 100_000_000  # between two looks at the limit, and for new processes
+SLICE_NS = 4_000_000  # between two looks at the clocks, which most kernels advance no more often
 MOST_PERIODS = 30  # that a group stands still at a stretch, however much it used
-CORES = os.cpu_count() or 1
 
 
 def limit(group: Path) -> float | None:
@@ -114,30 +115,35 @@ def _slow(group: Path, guard: int) -> bool:
 def _periods(group: Path, guard: int, standing: dict[str, Process]) -> None:
     """Stop and continue the group. `standing` has the processes that are stopped now."""
     processes = list(standing.values())
-    then, used, budget = time.monotonic_ns() - PERIOD_NS, cpu_ns(processes), 0.0
+    then, used, budget = time.monotonic_ns(), cpu_ns(processes), 0.0
     while (percent := limit(group)) is not None and os.getppid() == guard:
         known, processes = {process.pid for process in processes}, members(group)
         # What a process used before it was seen does not count, unless it is a child.
         used += cpu_ns([one for one in processes if not known & {one.pid, one.parent}])
-        share, now, total = percent / 100, time.monotonic_ns(), cpu_ns(processes)
-        quota, budget = PERIOD_NS * share, budget + (now - then) * share - (total - used)
-        budget = max(min(budget, quota), -MOST_PERIODS * quota)
-        then, used, left = now, total, budget
-        if budget > 0:
-            while standing:
-                resume(standing.popitem()[1])
-            while left > 0 and (rest := then + PERIOD_NS - time.monotonic_ns()) > 0:
-                time.sleep(min(max(left / CORES, LEAST_NS), rest) / 1e9)
-                left = budget - (cpu_ns(processes) - used)
-            if left > 0:
-                continue
+        used = min(used, cpu_ns(processes))  # a process may have left with its time
         for process in processes:
-            if process.name in standing:
-                if process.state in "TtZ":
-                    continue
+            if process.name in standing and process.state not in "TtZ":
                 # Somebody continued it, or SIGSTOP has had no effect yet: it must not get a second.
-                resume(process)
+                resume(standing.pop(process.name))
+        share, end, was_stopped = percent / 100, time.monotonic_ns() + PERIOD_NS, False
+        while (now := time.monotonic_ns()) < end:
+            # The time of a child that has just ended is missing until the next period.
+            total = max(used, cpu_ns(processes))
+            budget += (now - then) * share - (total - used)
+            budget = max(min(budget, SLICE_NS * share), -MOST_PERIODS * PERIOD_NS * share)
+            then, used = now, total
+            if budget < 0:
+                _stop(processes, standing)
+                was_stopped = True
+            while budget >= 0 and standing:
+                resume(standing.popitem()[1])
+            time.sleep(max(SLICE_NS, min(-budget / share, end - now)) / 1e9)
+        if was_stopped:
+            os.truncate(group / THROTTLED, throttled(group) + 1)
+
+
+def _stop(processes: list[Process], standing: dict[str, Process]) -> None:
+    for process in processes:
+        if process.name not in standing:
             send(signal.SIGSTOP, process)
             standing[process.name] = process
-        os.truncate(group / THROTTLED, throttled(group) + 1)
-        time.sleep(max(0, then + PERIOD_NS - time.monotonic_ns()) / 1e9)

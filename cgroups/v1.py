@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cgroups.hierarchy import PERIOD_US, Hierarchy, percent_of, quota_us
+from cgroups.hierarchy import Hierarchy, percent_of, period_us, quota_us
 
 QUOTA, PERIOD = "cpu.cfs_quota_us", "cpu.cfs_period_us"
 NO_QUOTA = -1
@@ -22,8 +22,8 @@ class V1(Hierarchy):
 
     def set_limit(self, group: str, percent: float | None) -> None:
         path = self.create(group)
-        if percent is None:
-            self._write(path / QUOTA, str(NO_QUOTA))
-            return
-        self._write(path / PERIOD, str(PERIOD_US))
-        self._write(path / QUOTA, str(quota_us(percent)))
+        # The old quota in the new period could exceed a container's limit, and be refused.
+        self._write(path / QUOTA, str(NO_QUOTA))
+        if percent is not None:
+            self._write(path / PERIOD, str(period_us(percent)))
+            self._write(path / QUOTA, str(quota_us(percent)))

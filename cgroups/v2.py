@@ -20,6 +20,7 @@ from cgroups.hierarchy import (
     GroupError,
     Hierarchy,
     percent_of,
+    period_us,
     quota_us,
 )
 
@@ -56,7 +57,8 @@ class V2(Hierarchy):
 
     def set_limit(self, group: str, percent: float | None) -> None:
         quota = "max" if percent is None else str(quota_us(percent))
-        self._write(self.create(group) / "cpu.max", f"{quota} {PERIOD_US}")
+        period = PERIOD_US if percent is None else period_us(percent)
+        self._write(self.create(group) / "cpu.max", f"{quota} {period}")
 
     def _enable_cpu_below(self, path: Path) -> None:
         """Enable the cpu controller for the groups below `path`.

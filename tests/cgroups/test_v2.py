@@ -18,7 +18,7 @@ def test_without_systemd_the_base_is_below_the_root(tmp_path: Path) -> None:
     tree.set_limit(GROUP, 50)
     path = tmp_path / "faultline-lab/h1/worker-0"
     assert tree.path(GROUP) == path
-    assert (path / "cpu.max").read_text() == "50000 100000"
+    assert (path / "cpu.max").read_text() == "2000 4000"
     assert (tree.limit(GROUP), tree.pids(GROUP)) == (50, [7])
     for above in (tmp_path, path.parent.parent, path.parent):
         assert (above / "cgroup.subtree_control").read_text() == "cpu"
@@ -45,7 +45,7 @@ def test_under_systemd_the_units_own_processes_make_room(tmp_path: Path) -> None
     tree._put(unit / "supervisord/cgroup.procs", "102")
     tree.set_limit(GROUP, 20)
     assert tree.pids(GROUP) == [100]
-    assert (unit / "h1/worker-0/cpu.max").read_text() == "20000 100000"
+    assert (unit / "h1/worker-0/cpu.max").read_text() == "1000 5000"
     assert (unit / "supervisord/cgroup.procs").read_text() == "102"
     assert (unit / "cgroup.procs").read_text() == ""
     assert (unit.parent / "cgroup.subtree_control").read_text() == before

@@ -48,14 +48,16 @@ def send(number: signal.Signals, pid: int, start: int, *, to_group: bool = False
         handle = os.pidfd_open(pid)
     except OSError:
         return False
-    deadline = time.monotonic() + EFFECT_SECONDS
+    deadline, is_pending = time.monotonic() + EFFECT_SECONDS, False
     try:
         if not alive(pid, start):
             return False
         _signal(handle, pid, number, to_group)
         while number in (signal.SIGSTOP, signal.SIGKILL) and alive(pid, start):
             if number == signal.SIGSTOP:
-                if _stop_pending(pid):
+                # Twice in a row: that loop may have been about to continue it.
+                was_pending, is_pending = is_pending, _stop_pending(pid)
+                if was_pending and is_pending:
                     break
                 _signal(handle, pid, number, to_group)
             if time.monotonic() > deadline:
