@@ -41,7 +41,14 @@ class Adoption:
         self._outbox = outbox
         self._planned = planned
         self._without_manifest: set[str] = set()
+        self._is_stopped = False
         self.outboxes: dict[str, Outbox] = {}
+
+    def stop_stream(self) -> None:
+        """Send no more splits of origins whose manifests are not cut (wc/driver/stream_end.py)."""
+        self._is_stopped = True
+        for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
+            self.outboxes.pop(origin).close()
 
     def away(self) -> set[str]:
         """Return the names of the replicas that have not answered for ``after`` seconds."""
@@ -66,8 +73,9 @@ class Adoption:
 
     def _adopt(self, origin: str) -> bool:
         outbox = self.outboxes.get(origin)
+        known = outbox.manifest.revision if outbox else 0 if self._is_stopped else -1
         try:
-            manifest = self._manifest(origin, -1 if outbox is None else outbox.manifest.revision)
+            manifest = self._manifest(origin, known)
         except ManifestError as error:
             log.error("%s: %s: %s", self._spec.name, origin, error)
             return False

@@ -29,6 +29,7 @@ from wc.driver.outbox import Outbox
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
 from wc.driver.replaced_files import ReplacedFiles
+from wc.driver.stream_end import final_manifest
 from wc.driver.stream_outbox import StreamOutbox
 from wc.driver.sum_leader import Sum, SumLeadership
 from wc.jobs import losses, manifest_file
@@ -128,8 +129,7 @@ class JobRun:
 
     def _turn(self) -> bool:
         """Do what is missing. Return True if the job has ended here."""
-        if self.outbox.has_ended or self.folder.is_ending():
-            self.folder.replace_manifest(self.outbox.truncate_manifest())
+        is_ending = self._end_stream()
         self._load_manifest()
         self._register()
         status = self._status()
@@ -158,7 +158,7 @@ class JobRun:
         settled = [self._settle(outbox, status, stalled) for outbox in outboxes]
         if self._windows and self._leadership.is_leader() and not self._windows.close(status, away):
             return False
-        if not all(settled) or self._recount_replaced():
+        if is_ending or not all(settled) or self._recount_replaced():
             return False
         if not self._converged(status, away) or not self._publish(status):
             return False
@@ -259,6 +259,20 @@ class JobRun:
                     self._outbox(origin, manifest_file.unpack(copy[1])).retract()
 
     # The end.
+
+    def _end_stream(self) -> bool:
+        """Cut a stream's manifest if that is due. Return True while it waits for other origins."""
+        if not isinstance(self.outbox, StreamOutbox):
+            return False
+        is_due = self.outbox.has_ended or self.folder.is_ending()
+        if is_due or self.outbox.manifest.revision:
+            self._adoption.stop_stream()
+        if not is_due:
+            return False
+        manifest = final_manifest(self.replicas, self.own, self.spec, self.outbox)
+        if manifest is not None:
+            self.folder.replace_manifest(manifest)
+        return manifest is None
 
     def _converged(self, own: JobStatus, away: set[str]) -> bool:
         """Return True if all replicas that are not away have the same dots as ``own``, the status

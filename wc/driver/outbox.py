@@ -142,11 +142,6 @@ class Outbox:
         """True if this is a stream that watches a folder, and the requested time is over."""
         return False
 
-    def truncate_manifest(self) -> Manifest:
-        """Return the next revision of a stream's manifest, which ends with the last injected split.
-        Other jobs have none."""
-        raise NotImplementedError
-
     def close(self) -> None:
         """Stop sending splits."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 from wc.backends.api import Unavailable
@@ -32,8 +33,10 @@ class ProgressReport:
 
     def begin(self, outbox: Outbox) -> None:
         """Report on this outbox from now on. Each revision of the job's files has one."""
-        self._outbox = outbox
-        self._progress = ProgressReader(outbox.origin, outbox.manifest)
+        progress = ProgressReader(outbox.origin, outbox.manifest)
+        with suppress(Unavailable):  # after a record of zero, a timeline would draw all files again
+            progress.read(self._store)
+        self._outbox, self._progress = outbox, progress
 
     @property
     def applied(self) -> bytes:
@@ -103,4 +106,5 @@ class ProgressReport:
         figures, committed = self._outbox.figures(), self._progress.inputs
         injected = self._outbox.manifest.inputs_until(self._high)
         in_flight = {"injected": injected, "in_flight": max(0, injected - committed)}
-        return {**in_flight, **figures, "committed": committed, "bytes": self._progress.counted}
+        row = {**in_flight, **figures, "committed": committed, "bytes": self._progress.counted}
+        return row | {"injected": max(row["injected"], committed)}  # a new injector begins at 0

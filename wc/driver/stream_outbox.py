@@ -92,16 +92,16 @@ class StreamOutbox(Outbox):
     def has_ended(self) -> bool:
         return self._grows and self.injector.finished
 
-    def truncate_manifest(self) -> StreamManifest:
+    def truncate_manifest(self, high: int = 0) -> StreamManifest:
+        """Return the next revision of the manifest, which ends with the last split that was sent.
+        ``high``: the last split in the queue of any replica."""
         self.injector.end()
         if self._arrivals:
             self._arrivals.take_last(self.manifest)
         if self._grows:  # all inputs that have arrived count
             return self.manifest.truncated(self.manifest.total)
-        store = self._home.job(self._job)
-        dropped = max(bitmap.members(store.dot_sets(self.origin).retracted), default=0)
-        high = store.status([self.origin]).origins[self.origin].high
-        return self.manifest.truncated(max(dropped, high))
+        settled = max(bitmap.members(self._settled_anywhere()), default=0)
+        return self.manifest.truncated(max(settled, high, self.injector.done))
 
     def close(self) -> None:
         self.injector.end()

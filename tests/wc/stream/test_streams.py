@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
-from itertools import count
+from itertools import chain, count, cycle, islice
 from pathlib import Path
 from typing import Any
 
@@ -229,6 +229,29 @@ def test_a_stream_is_ended_early(running: Cluster, files: list[Path]) -> None:
         running.ask(node, "recount", "--job", "early", "--origin", node.name, "--out", str(out))
         again.update(json.loads(out.read_text()))
     assert again == found
+
+
+def test_a_stream_is_ended_while_an_origin_is_adopted(cluster: Cluster, files: list[Path]) -> None:
+    """Given an origin that stands still, and an adopter that is ahead of it. If the stream is
+    ended, on one host twice, expect all counts to be of files in the manifests."""
+    cluster.start()
+    start(cluster, "cut", files[0].parent / "*.txt", Stream(Schedule(0, 600, 30, loop=True)))
+    eventually(lambda: committed(cluster, "cut"), "the stream runs")
+    away, client = cluster.node("h3"), cluster.client("h1")
+    for process in (*away.processes, away.server):
+        process.send_signal(signal.SIGSTOP)
+    eventually(lambda: client.hget("{cut}:manifest", "h3/high"), "h1 sends the splits of h3")
+    away.processes[0].kill()  # its driver, which would catch up
+    for node in cluster.nodes:
+        cluster.ask(node, "end-stream", "--job", "cut")
+    for process in (*away.processes[1:], away.server):
+        process.send_signal(signal.SIGCONT)
+    cluster.spawn(away, "driver")
+    eventually(lambda: client.hget("{cut}:manifest", "h1/revision"), "h1 has cut its manifest")
+    cluster.ask(cluster.node("h1"), "end-stream", "--job", "cut")
+    sent = [outcome["files"] for outcome in cluster.wait("cut")]
+    loops = (islice(cycle(files[n::HOSTS]), sent[n]) for n in range(HOSTS))
+    assert cluster.counts("cut") == [words_of(Counter(chain(*loops)))] * HOSTS
 
 
 def test_batches_of_tweets(running: Cluster, tmp_path: Path) -> None:

@@ -1,5 +1,5 @@
 --[[
-faultline's Redis functions: the only code that changes a job's state.
+faultline's Redis functions: they change a job's queues, dots and digests.
 
 Each function is atomic and idempotent. None but wc_commit_increments does work per word: Redis coordinates
 and stores packed counts, and clients count and fold.
@@ -19,7 +19,8 @@ the work, on an origin's own Redis, and on that of a driver that adopted the ori
   {job}:errors             hash     ORIGIN/seq -> last error, JSON; ORIGIN/seq/absent -> hosts that cannot
                                      read its files
   {job}:stats              hash     duplicates, takeovers, speculations, failures, wasted_ms,
-                                    recounted: disputed dots that were removed, to be counted again
+                                    recounted: disputed dots that were removed, to be counted again;
+                                    stopped: this host's driver sends no more of a stream (written by it)
 
 the results, on every replica
   {job}:manifest           hash     ORIGIN -> sealed total; ORIGIN/revision; ORIGIN/retracted: number of

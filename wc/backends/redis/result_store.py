@@ -221,6 +221,10 @@ class ResultStore:
         """Return these windows as they are stored, None for a missing one."""
         return self._hmget(self.keys.windows, numbers)
 
+    def note_stopped(self) -> None:
+        """Mark that the driver of this replica's host sends no more splits of the stream."""
+        self._redis.hset(self.keys.stats, "stopped", 1)
+
     def note_waste(self, seconds: float) -> None:
         """Add to the time spent on duplicates: splits that another worker had committed first."""
         self._redis.hincrby(self.keys.stats, "wasted_ms", round(seconds * 1000))
