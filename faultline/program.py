@@ -7,10 +7,12 @@ one exits with code 2, as for other wrong usage, prints a suggestion, and a JSON
 from __future__ import annotations
 
 import difflib
+import inspect
 import os
 import re
 import shlex
 import sys
+import textwrap
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from inspect import Parameter, Signature
@@ -22,7 +24,7 @@ from invoke.exceptions import Exit, ParseError
 from invoke.parser.context import ParserContext
 
 from faultline.api import COMMANDS, Cluster, commands_of
-from faultline.tasks.command import Command
+from faultline.tasks.command import Command, value_of
 from provision import output
 from provision.build.cache import DATA, IN_CHECKOUT, version
 from provision.exit_codes import UsageError, exit_code
@@ -41,6 +43,23 @@ SYNONYMS = {
     "--job": "--name", "--name": "--job", "--for": "--duration",
     "--host": "--limit", "--hosts": "--limit",
 }  # fmt: skip
+#: The option that a word without one most likely belongs to, by command.
+MEANT = {
+    "partition": "--isolate", "count": "--words", "heal": "--only", "crash-worker": "--at",
+    "start-job": "--input", "stream": "--input", "retract": "--input",
+    "provision": "--limit", "destroy": "--limit",
+}  # fmt: skip
+#: The same for a number, in this order.
+NUMBERS = ("--cpu", "--worker", "--for", "--limit")
+FIRST_COMMANDS = """\
+Break a cluster on purpose, and see its counts stay exact:
+  fab provision             make three hosts
+  fab start-job             count a sample text, or --input '/path/*.txt'
+  fab slow-worker --cpu 50  make a straggler
+  fab partition             cut a host off: the replicas drift apart
+  fab heal                  connect it again
+  fab read-repair           make the replicas equal
+"""
 #: Fabric's own options that look like ours, and would have no effect.
 NOT_OURS = ("hosts", "dry")
 #: Mark before an option's value that begins with a hyphen. No command line can contain it.
@@ -63,6 +82,9 @@ class Program(main.Fab):  # type: ignore[misc]
         if words[1:2] in (["--help"], ["-h"]):
             # invoke would take it for the value of an option that needs no name.
             self.args.help.value = words[0]
+            words = []
+        elif words[:1] == ["help"]:
+            self.args.help.set_value(words[1] if words[1:] else True, cast=False)
             words = []
         self.core.unparsed = words
         # After a command, only `--help` is not the command's own option.
@@ -113,9 +135,32 @@ class Program(main.Fab):  # type: ignore[misc]
         print(f"faultline {version()}")
 
     def print_help(self) -> None:
-        """Print the commands, without Fabric's own options."""
-        self.list_flat()
-        print(f"\n{self.binary} --help NAME explains a command.")
+        """Print the first commands to type, and the names of all by group, on one screen."""
+        print(with_program_name(FIRST_COMMANDS))
+        for group in Cluster.__bases__:
+            names = " ".join(command.name for command in commands_of(group))
+            print(_filled(f"{group.__doc__}: {names}", "  "))
+        print(f"\n{self.binary} -l describes all commands, {self.binary} help NAME one.")
+
+    def print_task_help(self, name: str) -> None:
+        """Print a command's text, and its options with the kinds of their values."""
+        if name not in COMMANDS:  # a task that the user has added to the fabfile
+            super().print_task_help(name)
+            return
+        command = COMMANDS[name]
+        kinds = {p.name.strip("_").replace("_", "-"): value_of(p).name for p in command.parameters}
+        kinds["inventory"] = "PATH"
+        print(f"Usage: {self.binary} {name} [--options]\n")
+        for paragraph in inspect.cleandoc(with_program_name(command.doc)).split("\n\n"):
+            print(paragraph if paragraph.startswith("Example") else _filled(paragraph), end="\n\n")
+        rows = []
+        for flag, text in self.parser.contexts[name].help_tuples():
+            option, has_value, _ = flag.removeprefix("--").partition("=")
+            rows.append(
+                (f"--{option}={kinds[option] or option.upper()}" if has_value else flag, text)
+            )
+        print("Options:")
+        self.print_columns(rows)
 
     def list_flat(self) -> None:
         """Print the commands by group, a line each."""
@@ -133,6 +178,10 @@ class Program(main.Fab):  # type: ignore[misc]
             tasks = getattr(self, "collection", None)
             message = explain(error, self.argv[1:], tasks.task_names if tasks else ())
             raise Exit(code=_refuse(message, as_json="--json" in self.argv)) from None
+
+
+def _filled(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, 79, subsequent_indent=indent, break_on_hyphens=False)
 
 
 def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
@@ -174,6 +223,9 @@ def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: l
     previous = argv[argv.index(word) - 1] if word in argv[1:] else ""
     if previous.startswith("--") and [a.partition("=")[0] for a in argv].count(previous) > 1:
         return f"{previous} is given twice"
+    if previous == task and task in MEANT and not word.startswith("-"):
+        option = "--for" if task == "partition" and word[:1].isdigit() else MEANT[task]
+        return f"{word}: {task} takes options only, such as {option} {shlex.quote(word)}"
     if os.path.exists(word) or "/" in word:
         return (
             f"{word}: a file too many: the shell has expanded a glob, or a name has a blank; "
@@ -186,7 +238,8 @@ def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: l
     similar = _close(word, tasks)
     if not task or similar:
         return f"{word}: no such command{similar}"
-    option = next((name for name in SELECTORS if name in options), "")
+    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
+    option = next((name for name in likely if name in options), "")
     return f"{word}: {task} takes options only{option and f', such as {option} {word}'}"
 
 

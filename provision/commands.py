@@ -50,10 +50,14 @@ def provision(
 ) -> int:
     inventory = open_inventory(inventory_path)
     hosts = choose_hosts(inventory, limit)
-    with Reporter([host.name for host in hosts], to_stderr=as_json) as reporter:
+    names = [host.name for host in hosts]
+    with Reporter(names, to_stderr=as_json, by_step=not (check or diff)) as reporter:
         options = Options(check=check, diff=diff)
         tallies = provisioning.provision(inventory, hosts, options, reporter)
-    return _conclude(reporter, tallies, as_json)
+    code = _conclude(reporter, tallies, as_json)
+    if not (code or check or as_json) and reporter.console.is_terminal:
+        print_text(f"next: fab {'start-job' if inventory.cluster.counting else 'status'}")
+    return code
 
 
 def destroy(inventory_path: Typed, limit: Typed, *, orphans: bool, yes: bool, as_json: bool) -> int:

@@ -88,7 +88,7 @@ class _Provisioning:
         facts = gather(connector, machine_facts(self.inventory), outside=True)
         plan = Plan(connector, lambda: facts, "", self.options, self.reporter)
         try:
-            plan.apply([Stage(software)], facts, tally)
+            plan.apply([Stage(software, step="system packages")], facts, tally)
         except PreconditionError as error:
             raise ProvisionError(str(error)) from None
 
@@ -144,6 +144,7 @@ class _Provisioning:
             self.reporter,
         )
         plan.apply(site.stages, facts, tally)
+        self.reporter.step(host.name, "")
 
     def _secret_path(self, name: str, user: str) -> str:
         return f"{self.inventory.folder(self.inventory.host(name))}/etc/secrets/{user}"
@@ -169,8 +170,10 @@ def _namespaces(
 ) -> None:
     changed = namespaces.create(inventory, hosts, check=options.check)
     for name, tally in tallies.items():
+        reporter.step(name, "network namespace")
         if name in changed:
             tally.changed += 1
             reporter.event(name, "would" if options.check else "changed", "create the namespace")
         else:
             tally.ok += 1
+        reporter.step(name, "")

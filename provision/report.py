@@ -1,18 +1,22 @@
 """The output of provision and destroy: the changes on each host, and a recap at the end.
 
-On a terminal each host has a live line, with changes printed above; elsewhere the lines are plain.
+On a terminal each host has a live line. Above it is a table of steps with the hosts side by side,
+or else a line for each change; elsewhere there are only these lines, plain.
 With `--json` standard output has the JSON object alone, and all of this goes to standard error.
 """
 
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from rich.console import Console
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
 from rich.markup import escape
 from rich.progress import Progress, SpinnerColumn, TaskID, TextColumn, TimeElapsedColumn
+from rich.table import Table
 
 from provision.output import print_json, with_program_name
 
@@ -23,6 +27,10 @@ STYLES = {
     "failed": "bold red",
     "ok": "green",
 }
+#: Up to so many changes are also named below a table of steps.
+FEW_CHANGES = 9
+#: Characters that a table of steps needs for their names, and for each host.
+STEP_WIDTH, HOST_WIDTH = 18, 12
 
 
 @dataclass
@@ -42,26 +50,66 @@ class Tally:
 class Reporter:
     """Shows events of several hosts at once. A context manager; safe for threads."""
 
-    def __init__(self, hosts: Iterable[str], *, to_stderr: bool = False) -> None:
+    def __init__(
+        self, hosts: Iterable[str], *, to_stderr: bool = False, by_step: bool = False
+    ) -> None:
         self.console = Console(stderr=to_stderr, highlight=False, soft_wrap=True)
         self._lock = threading.Lock()
         self._progress: Progress | None = None
         self._rows: dict[str, TaskID] = {}
         self._hosts = list(hosts)
         self.notes: list[str] = []
+        self._by_step = by_step and self.console.is_terminal
+        self._live: Live | None = None
+        self._steps: dict[str, dict[str, Counter[str]]] = {}  # step -> host -> kinds of events
+        self._current: dict[str, str] = {}
+        self._changes: list[str] = []
 
     def __enter__(self) -> Reporter:
         if self.console.is_terminal:
             columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
-            self._progress = Progress(*columns, console=self.console, transient=True)
+            self._progress = Progress(*columns, console=self.console)
             self._rows = {h: self._progress.add_task(h, total=None) for h in self._hosts}
-            self._progress.start()
+            self._live = Live(console=self.console, transient=True, get_renderable=self._screen)
+            self._live.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._progress is not None:
-            self._progress.stop()
-            self._progress = None
+        if self._live is not None:
+            self._live.stop()
+            self._live = self._progress = None
+        if self._steps:
+            self.console.print(self._table(), soft_wrap=False)
+        for line in self._changes if len(self._changes) <= FEW_CHANGES else ():
+            self.console.print(line)
+
+    def step(self, host: str, name: str) -> None:
+        """End a host's step, and begin the one of this name, unless that is ""."""
+        self._current[host] = name
+        if self._by_step and name:
+            self._steps.setdefault(name, {}).setdefault(host, Counter())
+
+    def _screen(self) -> RenderableType:
+        return Group(*[self._table()] * bool(self._steps), self._progress or "")
+
+    def _table(self) -> Table:
+        table = Table("step", *self._hosts, box=None, pad_edge=False)
+        is_wide = STEP_WIDTH + HOST_WIDTH * len(self._hosts) <= self.console.width
+        for step in list(self._steps):  # a copy: threads add to it
+            table.add_row(step, *(self._cell(step, host, is_wide) for host in self._hosts))
+        return table
+
+    def _cell(self, step: str, host: str, is_wide: bool) -> str:
+        events = self._steps[step].get(host)
+        if events is None:
+            return "-"
+        if events["failed"]:
+            return "[bold red]failed[/]"
+        if self._current[host] == step:
+            return "..."
+        if number := events["changed"]:
+            return f"[yellow]{'changed ' if is_wide else '+'}{number}[/]"
+        return "[green]ok[/]"
 
     def event(self, host: str, kind: str, text: str, detail: str = "") -> None:
         """Show an event. `kind`: begin (only shown live), would, changed, failed, ok."""
@@ -70,8 +118,13 @@ class Reporter:
                 self._progress.update(self._rows[host], description=f"{host}: {escape(text)}")
             if kind == "begin":
                 return
-            style = STYLES[kind]
-            self.console.print(f"[{style}]{kind:8}[/] {host}: {escape(with_program_name(text))}")
+            line = f"[{STYLES[kind]}]{kind:8}[/] {host}: {escape(with_program_name(text))}"
+            if self._by_step and (step := self._current.get(host)):
+                self._steps[step][host][kind] += 1
+                if kind == "changed":
+                    self._changes.append(line)
+                    return
+            self.console.print(line)
             if detail:
                 self.console.print(escape(detail.rstrip("\n")))
 

@@ -81,7 +81,7 @@ class Cluster(Hosts):
         except ConnectorError as error:
             raise HostError(host.name, error) from error
         if result.exit_code != 0:
-            raise HostError(host.name, _reason(result.stderr, result.exit_code))
+            raise HostError(host.name, failure_reason(result.stderr, result.exit_code))
         answer: Answer = json.loads(result.stdout.splitlines()[-1])
         return answer
 
@@ -102,7 +102,7 @@ class Cluster(Hosts):
                     yield json.loads(line)
         except CommandFailed as error:
             # The last line of the program is the reason; leave out its command line.
-            reason = _reason(error.result.stderr, error.result.exit_code)
+            reason = failure_reason(error.result.stderr, error.result.exit_code)
             raise HostError(host.name, reason) from error
         except ConnectorError as error:
             raise HostError(host.name, error) from error
@@ -147,7 +147,8 @@ class Cluster(Hosts):
         return f"FAULTLINE_FORMAT={FORMAT} {line}"
 
 
-def _reason(stderr: str, exit_code: int) -> str:
+def failure_reason(stderr: str, exit_code: int) -> str:
+    """Return why a program on a host failed, with the remedy if one is known."""
     text = stderr.strip()
     no_program = "No such file or directory" in text and "/env/bin/python" in text
     if no_program or "unknown user" in text or ("user" in text and "does not exist" in text):

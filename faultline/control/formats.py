@@ -1,8 +1,15 @@
-"""Numbers as people read them: sizes, time spans, plurals."""
+"""Numbers as people read them: sizes, time spans, plurals, columns."""
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Sequence
 from typing import Any
+
+#: Digits of a digest that are shown: enough to see whether two are equal.
+SHOWN_DIGEST = 8
+#: Words longer than this, in characters, are shortened on screen, never in --json.
+SHOWN_WORD = 60
 
 
 def format_size(count: float) -> str:
@@ -40,3 +47,21 @@ def format_checkpoint(checkpoint: dict[str, Any]) -> str:
     """Format the time that a checkpoint took, and its size."""
     took, fork = checkpoint["milliseconds"], checkpoint["fork_milliseconds"]
     return f"{took:,.0f} ms + fork {fork:.1f} ms, {format_size(checkpoint['bytes'])}"
+
+
+def short_digest(digest: str) -> str:
+    """Return a few digits that differ if two digests differ."""
+    return hashlib.sha256(digest.encode()).hexdigest()[:SHOWN_DIGEST] if digest else "-"
+
+
+def printable(word: str) -> str:
+    """Return a word for a terminal: a long one is shortened, control characters are escaped."""
+    text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
+    return text if text.isprintable() else repr(text)[1:-1]
+
+
+def columns(rows: Sequence[Sequence[str]], sides: str) -> list[str]:
+    """Return a line for each row. ``sides`` aligns each column: < on the left, > on the right."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    forms = [f"{side}{width}" for side, width in zip(sides, widths, strict=True)]
+    return ["  ".join(map(format, row, forms)).rstrip() for row in rows]

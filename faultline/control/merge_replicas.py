@@ -13,7 +13,7 @@ from faultline.control import user_file
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.host_file import host_file
-from faultline.control.read_repair import read_repair
+from faultline.control.read_repair import read_repair, unreachable_lines
 from provision.inventory.model import Host
 
 
@@ -77,9 +77,7 @@ def between_lines(answer: Answer, sources: Sequence[str], targets: Sequence[str]
     copied = plural(answer["copied"], "dot")
     lines = [f"{jobs}: copied {copied} from {from_} to {to}, {format_size(answer['bytes'])}"]
     if answer["unreachable"]:
-        lines.append(
-            f"unreachable: {', '.join(answer['unreachable'])}; merge again when it is back"
-        )
+        lines += unreachable_lines(answer, "merge")
     elif answer["left"]:
         lines.append(f"{plural(answer['left'], 'dot')} could not be copied; merge again")
     else:

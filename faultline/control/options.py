@@ -7,6 +7,7 @@ from provision.inventory.units import count, duration, one_of, size
 TOKENIZER = one_of("whitespace", "letters", "tweets-csv")
 ENCODING_ERRORS = one_of("strict", "replace")
 COMMIT = one_of("delta", "fcall", "pipeline", "per-word")
+REPAIR = one_of("auto", "manual")
 SPLIT_SIZE = size().or_word("auto", "auto")
 #: Default maximum of published words.
 FIRST_WORDS = 100_000

@@ -10,6 +10,7 @@ from typing import TextIO
 
 from faultline.control.formats import format_duration, format_size, plural
 from faultline.control.jobs.job_progress import Progress
+from provision.output import with_program_name
 
 #: Seconds between two lines of one phase where the output is not a terminal.
 LINE_SECONDS = 5.0
@@ -34,7 +35,15 @@ def line(progress: Progress) -> str:
     else:
         parts += [f"{host} does not answer ({reason})" for host, reason in progress.errors.items()]
         parts += [f"{subject}: {reason}" for subject, reason in progress.wait_reasons.items()]
-    return ", ".join(parts)
+    return with_program_name(", ".join(parts))
+
+
+def repair_notice(progress: Progress) -> str:
+    """Return a line that names the command for which a job with manual repair waits, or ""."""
+    state = progress.state
+    if state is None or not state.needs_repair:
+        return ""
+    return with_program_name(f"waits for {state.waits_for[0]}")
 
 
 class Lines:
@@ -91,9 +100,12 @@ def reporter(out: TextIO) -> Iterator[Callable[[Progress], None]]:
 
     columns = BarColumn(30), TextColumn("{task.description}", markup=False)
     with Bar(*columns, console=Console(file=out)) as bar:
-        task = bar.add_task("", total=None)
+        task, told = bar.add_task("", total=None), ""
 
         def show(progress: Progress) -> None:
+            nonlocal told
+            if (text := repair_notice(progress)) and text != told:  # the bar would cut it short
+                bar.console.print(told := text, markup=False, highlight=False)
             total = max(1, progress.bytes)
             bar.update(task, total=total, completed=progress.counted, description=line(progress))
 

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 
 from faultline.control.cluster import Answer, Cluster, HostError
-from faultline.control.formats import format_duration, format_size, plural
+from faultline.control.formats import (
+    columns,
+    format_duration,
+    format_size,
+    plural,
+    printable,
+    short_digest,
+)
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 
@@ -26,51 +34,91 @@ def read_repair(
     """Compare the replicas and copy missing dots. Raises HostError.
 
     A host behind a partition repairs only the replicas that it reaches, so hosts are asked in turn
-    until one reaches all replicas. Returns the last answer, with the figures of all hosts summed.
+    until one reaches all replicas. Returns the answer of the host that reached most, with the
+    figures of all hosts summed, and: "sides", the groups of replicas that could be compared;
+    "silent", those in no group; "adopting", the jobs with manual repair that now adopt these.
     """
     words = ["repair", "--job", job, *(["--check"] if check else [])]
     for name in sources:
         words += ["--source", name]
     for name in targets:
         words += ["--target", name]
-    total: Answer | None = None
-    failed: HostError | None = None
+    answers: list[Answer] = []
+    asked, errors = [], []
     for host in cluster.inventory.replicas:
         try:
-            answer = cluster.ask(host, *words, timeout=None)
+            answers.append(answer := cluster.ask(host, *words, timeout=None))
         except HostError as error:
-            failed = failed or error
+            errors.append(error)
             continue
-        if total is not None:
-            # Several hosts each repaired what they reach: the sums describe the whole repair.
-            for key in ("missing", "copied", "bytes", "rounds", "seconds", "lost"):
-                answer[key] = answer.get(key, 0) + total.get(key, 0)
-        total = answer
+        asked.append(host)
         # Deltas that are missing although all replicas answer may be in another host's archive.
         if not answer["unreachable"] and (check or not answer["left"]):
             break
-    if total is None:
-        assert failed is not None  # an inventory has a replica  # noqa: S101
-        raise failed
+    if not answers:
+        raise errors[0]
+    total: Answer = _together(answers) | {"adopting": []}
+    if total["silent"] and not check:  # a host behind a partition counts its own splits
+        gone = json.dumps(dict.fromkeys(total["jobs"], total["silent"]))
+        told = cluster.on_all(lambda host: cluster.ask(host, "allow-adoption", stdin=gone), asked)
+        jobs = (one["jobs"] for one in told.values() if not isinstance(one, HostError))
+        total["adopting"] = sorted(set().union(*jobs))
     return total
+
+
+def _together(answers: list[Answer]) -> Answer:
+    """Return one answer for several hosts, each of which has repaired what it reaches."""
+    total = dict(min(reversed(answers), key=lambda answer: len(answer["unreachable"])))
+    for key in ("missing", "copied", "bytes", "rounds", "seconds", "lost"):
+        total[key] = sum(answer.get(key, 0) for answer in answers)
+    for key, in_order in (("before", answers[::-1]), ("after", answers)):
+        total[key] = {}
+        for answer in in_order:
+            for job, replicas in answer.get(key, {}).items():
+                total[key][job] = total[key].get(job, {}) | replicas
+    groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
+    total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
+    total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
+    return total
+
+
+def unreachable_lines(answer: Answer, verb: str) -> list[str]:
+    """Name the sides of a partition, and the replicas that nobody reaches."""
+    lines = []
+    if len(sides := answer.get("sides", ())) > 1:
+        named = " | ".join(", ".join(side) for side in sides)
+        lines.append(f"the network is cut into the sides {named}; fab heal, then {verb} again")
+    if silent := ", ".join(answer["silent" if "silent" in answer else "unreachable"]):
+        lines.append(f"unreachable: {silent}; {verb} again when it is back")
+    if jobs := ", ".join(answer.get("adopting", ())):
+        lines.append(f"{jobs}: another host may now adopt the splits of {silent}")
+    return lines
+
+
+def _table(job: str, before: Answer, after: Answer) -> list[str]:
+    """Return a line for each replica before a repair, and for each after it."""
+    word = next((row["word"] for row in (*after.values(), *before.values()) if row["word"]), "")
+    rows = [[job, "replica", "splits", f'"{printable(word)}"' if word else "", "digest"]]
+    for moment, replicas in (("before" if after else "now", before), ("after", after)):
+        for number, (name, row) in enumerate(sorted(replicas.items())):
+            is_known = word and row["count"] is not None and row["word"] in (word, None)
+            figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
+            rows.append(["" if number else moment, name, *figures, short_digest(row["digest"])])
+    return columns(rows, "<<>><") if before or after else []
 
 
 def repair_lines(answer: Answer, *, check: bool) -> list[str]:
     """Describe a read repair, in lines of text."""
-    jobs = ", ".join(answer["jobs"]) or "no job yet"
-    verb = "copied"
+    names, seconds, lines = answer["jobs"], answer["seconds"], []
+    jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no job yet"
+    for job, before in answer.get("before", {}).items():
+        lines += _table(job, before, {} if check else answer["after"][job])
+    did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
     if check:  # dots that all replicas have lost cannot be copied
-        verb = "would copy up to" if answer.get("lost") else "would copy"
-    count = answer["missing"] if check else answer["copied"]
-    lines = [
-        f"{jobs}: compared {plural(answer['compared'], 'dot')}, {answer['missing']:,} missing, "
-        f"{verb} {count:,}, {format_size(answer['bytes'])}, {plural(answer['rounds'], 'round')}, "
-        f"{format_duration(answer['seconds'])}"
-    ]
-    if answer["unreachable"]:
-        lines.append(
-            f"unreachable: {', '.join(answer['unreachable'])}; repair again when it is back"
-        )
+        did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
+    took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
+    compared = f"compared {plural(answer['compared'], 'split')}, {answer['missing']:,} missing"
+    lines += [f"{jobs}: {compared}, {did}, in {took}", *unreachable_lines(answer, "repair")]
     # A host of an earlier version does not say the following.
     lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
     if lost := answer.get("lost"):

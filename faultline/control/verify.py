@@ -136,9 +136,12 @@ class _RecountProgress:
 
 
 def _is_converging(name: str, replies: dict[str, Answer]) -> bool:
-    """Return True if all is counted and replicas catch up, as after a Redis came back empty."""
+    """Return True if all is counted and replicas catch up, as after a Redis came back empty, or
+    if a stream counts its last files."""
     job = job_state(name, replies)
-    return job is not None and not job.silent and job.state in {"converging", "publishing"}
+    if job is None or job.silent or job.ended or job.needs_repair:
+        return False
+    return job.state in {"converging", "publishing"} or bool(job.stream and job.stream["stopped"])
 
 
 def _unfinished(name: str, replies: dict[str, Answer]) -> str:
@@ -157,7 +160,7 @@ def _unfinished(name: str, replies: dict[str, Answer]) -> str:
             f"{host} does not answer ({reason})" for host, reason in job.silent.items()
         )
         return f"{silent}; if lost for good: fab verify --without {','.join(job.silent)}"
-    return "" if job.ended else f"the job has not ended: it is {job.state}{job.waiting}"
+    return "" if job.ended else f"the job has not ended: it is {job.headline}{job.waiting}"
 
 
 def recount(

@@ -9,9 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from faultline.control.cluster import Answer
-
-#: Words longer than this, in characters, are shortened on screen, never in --json.
-SHOWN_WORD = 60
+from faultline.control.formats import printable
 
 
 def word_table(rows: Iterable[tuple[str, int]]) -> Table:
@@ -22,12 +20,6 @@ def word_table(rows: Iterable[tuple[str, int]]) -> Table:
     for word, count in rows:
         table.add_row(f"{count:,}", Text(printable(word)))
     return table
-
-
-def printable(word: str) -> str:
-    """Return a word for a terminal: a long one is shortened, control characters are escaped."""
-    text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
-    return text if text.isprintable() else repr(text)[1:-1]
 
 
 def print_words(rows: Iterable[tuple[str, int]]) -> None:

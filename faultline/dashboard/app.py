@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shlex
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import cache
@@ -77,7 +78,8 @@ class Dashboard:
             async with self._updated:
                 self._status = status
                 self._updated.notify_all()
-            await asyncio.sleep(SECONDS)
+            # Just before the next second, all hosts have sent their snapshots of this one.
+            await asyncio.sleep(SECONDS - (time.time() + 0.1) % SECONDS)
 
     def _refusal(self, request: Request) -> Response | None:
         token = request.headers.get("x-token") or request.query_params.get("token", "")
@@ -110,6 +112,7 @@ class Dashboard:
         async def stream() -> AsyncIterator[str]:
             yield f"event: points\ndata: {json.dumps(self._collector.points())}\n\n"
             while not self._is_over():
+                self._collector.viewed_at = time.monotonic()
                 async with self._updated:
                     await self._updated.wait()
                     status = self._status
@@ -155,7 +158,8 @@ def allowed(words: list[str]) -> list[str]:
     if name not in COMMANDS:
         raise UsageError(f"allowed are {', '.join(COMMANDS)}")
     command: Command = getattr(Cluster, name.replace("-", "_")).command
-    return list(command.words(**command.parse(options)))
+    given = {key: value for key, value in command.parse(options).items() if value != []}
+    return list(command.words(**given))
 
 
 @cache

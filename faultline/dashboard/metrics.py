@@ -21,6 +21,8 @@ class Status(Collector):
         yield from _hosts(status)
         if status["replicas"]:
             yield from _replicas(status)
+        if status.get("workers"):
+            yield from _workers(status["workers"])
         if status["job"]:
             yield from _job(status["job"])
         yield from _figures(status["figures"])
@@ -96,11 +98,32 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
         {(name,): replica["applied"] for name, replica in replicas.items()},
     )
     yield _gauge(
+        "faultline_replica_missing_splits",
+        "Splits of the latest job that only other replicas have.",
+        ["host"],
+        {(n,): r["missing"] for n, r in replicas.items() if r.get("missing") is not None},
+    )
+    yield _gauge(
         "faultline_replicas_converged",
         "Whether all replicas answer and hold the same.",
         [],
         {(): status["converged"]},
     )
+
+
+def _workers(workers: list[dict[str, Any]]) -> Iterator[Metric]:
+    for name, key, unit, text in (
+        ("splits", "splits", 1, "Splits of the latest job that the worker has counted."),
+        ("speed_bytes_per_second", "speed", 1, "Speed of the worker while it counts."),
+        ("cpu_ratio", "cpu", 100, "Share of one core that the worker gets while it counts."),
+        ("memory_bytes", "memory", 1, "Resident memory of the worker."),
+    ):
+        yield _gauge(
+            f"faultline_worker_{name}",
+            text,
+            ["host", "worker"],
+            {(w["host"], w["name"]): w[key] / unit for w in workers if w[key] is not None},
+        )
 
 
 def _job(job: dict[str, Any]) -> Iterator[Metric]:

@@ -77,7 +77,7 @@ def begin(
         ends = REGISTRY[kind].ends + (f" --process {begun[0].name}" if "-" not in kind else "")
         ends += f" {begun[0].options}" if len(begun) == 1 else ""
         console.print(f"ends by itself; sooner with: {ends}")
-        _warn_if_idle(hosts, console, begun[0])
+        _tell_of_work(hosts, console, begun[0])
     return console.finish()
 
 
@@ -102,21 +102,27 @@ def inject_once(
         text = fault_commands(kind, target).text
         console.print(f"{target.label}: process {pid} {text}; it is started again")
     if console.answer["killed"]:
-        _warn_if_idle(hosts, console, selected[0])
+        _tell_of_work(hosts, console, selected[0])
     return console.finish()
 
 
-def _warn_if_idle(hosts: Hosts, console: Console, target: Target) -> None:
-    """Tell people, not programs, that the workers they have hit have no job."""
+def _tell_of_work(hosts: Hosts, console: Console, target: Target) -> None:
+    """Tell people, not programs, where the effect on workers shows, or that these have no job."""
     if console.as_json or not target.name.startswith("worker-"):
         return
+    if may_count(hosts):
+        console.print("see each worker's speed: fab status")
+    else:
+        console.print("no job is running, so workers have nothing to count: fab start-job")
+
+
+def may_count(hosts: Hosts) -> bool:
+    """Return True if a host runs a job, or does not answer and may run one."""
 
     def jobs(host: Host) -> list[str]:
         return remote.running_jobs(hosts.connector(host), hosts.inventory.folder(host))
 
-    # A host that does not answer may have a job.
-    if not any(hosts.each(jobs, hosts.inventory.origins).values()):
-        console.print("no job is running, so workers have nothing to count: fab start-job")
+    return any(hosts.each(jobs, hosts.inventory.origins).values())
 
 
 def _entry(target: Target, kind: str, fault: str, seconds: float) -> dict[str, Any]:

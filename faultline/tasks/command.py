@@ -112,6 +112,8 @@ class Command:
                 items = [str(item) for item in ([value] if is_one else value)]
                 if name in declared and declared[name].default != ():  # it is not repeatable
                     items = [self._joined(declared[name], items)]
+                elif name == "input" and not (items or given.get("name") or given.get("watch")):
+                    raise Error(f"{self.name}: input is an empty list: name the files")
                 yield from (f"{option}={item}" for item in items)
 
     def _joined(self, parameter: inspect.Parameter, items: list[str]) -> str:

@@ -356,7 +356,7 @@ class FaultCommands:
         Example: fab faults --last 10m
         """
 
-    @command("faultline.faults.network.commands.heal")
+    @command("faultline.control.commands.heal.heal")
     def heal(
         self,
         *,
@@ -364,6 +364,8 @@ class FaultCommands:
         all: Annotated[bool, "end all faults, not only partitions"] = False,
     ) -> None:
         """End partitions, and prove that all hosts connect again.
+
+        It also says how many splits of the latest job each replica misses.
 
         Exit code 1: some hosts still do not reach each other.
 

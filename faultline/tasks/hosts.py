@@ -43,7 +43,7 @@ class HostCommands:
         Example: fab doctor --json
         """
 
-    @command("faultline.control.commands.status.status")
+    @command("faultline.control.commands.status.status", all="everything")
     def status(
         self,
         *,
@@ -52,8 +52,9 @@ class HostCommands:
         every: Annotated[
             Duration, "refresh interval of --watch: 2 or 2s, 500ms, 1m (default: 2 s)"
         ] = None,
+        all: Annotated[bool, "show everything; on a terminal the default is one screen"] = False,
     ) -> None:
-        """Show hosts, processes, replicas, faults and the latest job.
+        """Show the latest job, replicas, workers, faults and processes.
 
         Exit code 1: a host or a replica does not answer.
 

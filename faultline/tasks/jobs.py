@@ -22,6 +22,11 @@ EncodingErrors = Annotated[
     Value("MODE"),
     "invalid UTF-8: strict (default) fails the split, replace substitutes U+FFFD",
 ]
+Repair = Annotated[
+    Text,
+    Value("MODE"),
+    "auto (default): replicas repair themselves; manual: only read-repair and merge-counters do",
+]
 Top = Annotated[Number, "number of words to show at the end; 0 for none, or all (default: 10)"]
 
 
@@ -74,8 +79,12 @@ class JobCommands:
         ] = False,
         replace: Annotated[bool, "delete the ended job --name and count all files anew"] = False,
         no_wait: Annotated[bool, "return when the job has started"] = False,
+        repair: Repair = None,
     ) -> None:
         """Count the words of files, and show the most frequent ones.
+
+        Without --input and --name it counts [job] input of the inventory. Without
+        that it starts a sample job of 150 s, or follows the one that runs.
 
         Ctrl-C stops watching; the job continues. Exit code 1: some splits were given up, or the
         job existed before and its files have changed.
@@ -126,6 +135,7 @@ class JobCommands:
         encoding_errors: EncodingErrors = None,
         top: Top = None,
         no_wait: Annotated[bool, "return when the stream has started"] = False,
+        repair: Repair = None,
     ) -> None:
         """Send files at a given rate, and measure how long each takes.
 

@@ -4,6 +4,9 @@ from typing import Annotated
 
 from faultline.tasks.command import File, Files, Hosts, Job, Number, Several, Text, Value, command
 
+Replicas = Annotated[Hosts, "ask these replicas: h3, or h1,h3 (default: the first that answers)"]
+Each = Annotated[bool, "ask each replica, and show their counts side by side"]
+
 
 class ResultCommands:
     """Results"""
@@ -15,6 +18,8 @@ class ResultCommands:
         job: Job = None,
         limit: Annotated[Number, "number of words; 0 for all (default: 10)"] = None,
         repair: Annotated[bool, "run read repair first"] = False,
+        host: Replicas = None,
+        each: Each = False,
     ) -> None:
         """Show the most frequent words, also of a running job.
 
@@ -28,6 +33,8 @@ class ResultCommands:
         words: Annotated[Several, Value("WORDS", " "), "the words, separated by spaces"] = None,
         word: Annotated[Files, "one literal word, possibly empty or with spaces; repeatable"] = (),
         job: Job = None,
+        host: Replicas = None,
+        each: Each = False,
     ) -> None:
         """Show the exact counts of given words.
 

@@ -15,6 +15,11 @@ class NoOp:
 
 
 @dataclass(frozen=True)
+class Step(NoOp):
+    """A heading: the actions that follow share a line of the table on a terminal."""
+
+
+@dataclass(frozen=True)
 class Command:
     """A shell command. `stdin` is never shown; `timeout` is in seconds; `outside` asks for the
     network beyond the cluster."""

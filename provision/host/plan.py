@@ -10,17 +10,19 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from provision.connect.contract import OUTPUT_CHARACTERS, CommandFailed, Connector, ConnectorError
-from provision.host.actions import Action, Command, NoOp, WriteFile
+from provision.host.actions import Action, Command, NoOp, Step, WriteFile
 from provision.host.facts import Facts
 from provision.report import Reporter, Tally
 
 
 @dataclass(frozen=True)
 class Stage:
-    """A function from facts to actions. `gather_again`: gather facts again after a change."""
+    """A function from facts to actions. `gather_again`: gather facts again after a change.
+    `step`: the heading of its first actions."""
 
     actions: Callable[[Facts], Iterator[Action]]
     gather_again: bool = False
+    step: str = ""
 
 
 @dataclass(frozen=True)
@@ -56,15 +58,20 @@ class Plan:
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
         for stage in stages:
+            if stage.step:
+                self.reporter.step(self.name, stage.step)
             actions = list(stage.actions(facts))
             todo = [action for action in actions if not isinstance(action, NoOp)]
-            tally.ok += len(actions) - len(todo)
+            tally.ok += sum(type(action) is NoOp for action in actions)
             restarts = {name for action in todo for name in action.notify}
             if restarts and not self.options.check:
                 self._add_pending(sorted(restarts))
-            for action in todo:
-                self._perform(action)
-                tally.changed += 1
+            for action in actions:
+                if isinstance(action, Step):
+                    self.reporter.step(self.name, action.reason)
+                elif not isinstance(action, NoOp):
+                    self._perform(action)
+                    tally.changed += 1
             if todo and stage.gather_again and not self.options.check:
                 facts = self.gather()
             elif todo:

@@ -10,6 +10,15 @@ from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
 
 
+def own_checks(inventory: Inventory, host: Host) -> list[str]:
+    """Return the check of each of a host's own programs."""
+    checks = []
+    for program in inventory.programs_of(host):
+        kind, _, where = program.ready.partition(":")
+        checks.append(f"{program.name}={kind}:{host.address}:{where}" if kind else program.name)
+    return checks
+
+
 def ready_command(inventory: Inventory, host: Host, seconds: float, *, every: bool = False) -> str:
     """Return a command that waits until a host's own programs are ready, for at most `seconds`.
 
@@ -20,9 +29,7 @@ def ready_command(inventory: Inventory, host: Host, seconds: float, *, every: bo
     if every and inventory.cluster.counting:
         own = [program.name for program in inventory.programs_of(host)]
         checks = [name for name in program_names(inventory, host) if name not in own]
-    for program in inventory.programs_of(host):
-        kind, _, where = program.ready.partition(":")
-        checks.append(f"{program.name}={kind}:{host.address}:{where}" if kind else program.name)
+    checks += own_checks(inventory, host)
     words = ["-m", "faults.host.ready", f"{seconds:g}", folder, *checks]
     return shlex.join([f"{folder}/env/bin/python", "-I", *words])
 

@@ -16,7 +16,7 @@ from provision import rosters, system_programs
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, bundle
 from provision.host import operations, programs, sentinel, server_commands, templates
-from provision.host.actions import Action, Command, NoOp, PreconditionError
+from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.fact_commands import redis_failure
 from provision.host.facts import Facts
 from provision.host.layout import (
@@ -74,12 +74,15 @@ class Site:
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.stages = (
-            Stage(self.software, gather_again=True),
-            Stage(self.base),
-            Stage(self.files),
-            Stage(self.programs),
-            Stage(self.library),
-            Stage(lambda facts: programs.ready(facts, inventory, host)),
+            Stage(self.software, gather_again=True, step="system packages"),
+            Stage(self.base, step="ports and users"),
+            Stage(self.files, step="Python environment"),
+            Stage(self.programs, step="supervisord"),
+            Stage(self.library, step="Redis functions" if self.has_redis else ""),
+            Stage(
+                lambda facts: programs.ready(facts, inventory, host),
+                step="your programs" if inventory.programs_of(host) else "",
+            ),
         )
 
     def software(self, facts: Facts) -> Iterator[Action]:
@@ -109,6 +112,7 @@ class Site:
         else:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
         cluster_folder = self.inventory.cluster_folder(self.host)
+        yield Step("folders")
         yield from operations.cluster_folder(facts, self.host.data, cluster_folder)
         yield from operations.marked_folder(facts, self.folder)
         for path in (
@@ -145,7 +149,9 @@ class Site:
         redis, group = self.inventory.redis_user, self._worker_group(facts)
         readers = (*[DRIVER] * self.is_origin, *[REPAIR] * self.repairs, WORKERS)
         if self.counting:
+            yield Step("secrets")
             yield from self._secret_files(facts, readers)
+        yield Step("configuration")
         yield from programs.files(facts, self.inventory, self.host, group)
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"

@@ -7,6 +7,7 @@ only what carries that name is ever removed.
 
 from __future__ import annotations
 
+import glob
 import ipaddress
 from dataclasses import dataclass
 from pathlib import Path
@@ -97,6 +98,7 @@ class Job:
     shared_files: bool
     adopt_after: int
     credentials: str
+    input: str = ""
 
 
 @dataclass(frozen=True)
@@ -286,6 +288,8 @@ def _build(
     cluster["known_hosts"] = resolve(cluster["known_hosts"], base)
     if job["shared_files"] is None:
         job["shared_files"] = cluster["connection"] == "netns"
+    if job["input"] and "://" not in job["input"]:
+        job["input"] = str(resolve(job["input"], Path(glob.escape(str(base.absolute())))))
     if job["credentials"]:
         job["credentials"] = str(resolve(job["credentials"], base))
     for host in hosts:

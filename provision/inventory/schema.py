@@ -53,6 +53,7 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "user": fields.text(r"([a-z_][a-z0-9_-]{0,31})?", "the name of a system user", default=""),
     },
     "job": {
+        "input": fields.text(r".*", 'a glob, such as "books/*.txt"', default=""),
         "tokenizer": fields.text(r"[a-z][a-z0-9_-]*", "the name of a tokenizer", "whitespace"),
         "encoding_errors": fields.choice("strict", "replace", default="strict"),
         "split_size": fields.size("auto"),

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from wc.cli.follow import watch
+from wc.core import work_log, worker_files
 from wc.core.config import Config
 from wc.core.printable import printable
-from wc.inputs import expand, globs, record_batches, split_reader
+from wc.inputs import expand, globs, record_batches, sample, split_reader
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced
 from wc.inputs.storage import StorageError
@@ -121,6 +122,30 @@ def _end_stream(cfg: Config, options: argparse.Namespace) -> Answer:
     return {"job": options.job, "had_ended": folder.outcome() is not None}
 
 
+def _sample(cfg: Config, options: argparse.Namespace) -> Answer:
+    sample.write(cfg.jobs / ".sample", options.files)
+    return {"input": f"{cfg.jobs}/.sample/*.txt"}
+
+
+def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
+    """Return the jobs whose adoption has waited for this."""
+    allowed = []
+    for job, origins in _request(sys.stdin.read()).items():
+        folder = JobFolder(cfg.jobs / job)
+        if (spec := folder.spec()) and spec.manual_repair and spec.shared and not folder.outcome():
+            allowed.append(job)
+            for origin in set(origins) & set(spec.origins):
+                folder.allow_adoption(origin)
+    return {"jobs": allowed}
+
+
+def _work(cfg: Config, options: argparse.Namespace) -> Answer:
+    """Return {"work": {worker: its sum, as in its log}, "memory": {live worker: bytes}}."""
+    live = worker_files.live_workers(cfg.jobs)
+    memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
+    return {"work": work_log.of_job(cfg.jobs, options.job), "memory": memory}
+
+
 def _files(cfg: Config, options: argparse.Namespace) -> Answer:
     """List the files that this origin counts; with input patterns, those that match.
 
@@ -182,6 +207,9 @@ ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer | Iterator[Answ
     "activate": _activate,
     "check-folder": _check_folder,
     "end-stream": _end_stream,
+    "sample": _sample,
+    "allow-adoption": _allow_adoption,
+    "work": _work,
     "files": _files,
     "revise": _revise,
     "watch": _watch,

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import time
+import zlib
 from typing import Any
 
 from wc.backends import error_counts
@@ -10,10 +12,11 @@ from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.cli.follow import FRESH_SECONDS
+from wc.core import bitmap
 from wc.core.config import Config
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
-from wc.jobs import losses, plan_progress
+from wc.jobs import losses, plan_progress, repairs
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import checkpoints
@@ -57,9 +60,17 @@ def status(config: Config, replica: Replica, job: str) -> dict[str, Any]:
         if spec is not None:
             store = replica.job(spec.name)
             answer["job"] = job_facts(store, spec, config, store.status(spec.origins))
+            answer["job"]["repairs"] = repairs.totals(config.jobs / spec.name)
+            answer["job"]["dots"] = {origin: _dots(store, origin) for origin in spec.origins}
     except Unavailable as error:
         answer["error"] = str(error)
     return answer
+
+
+def _dots(store: ResultStore, origin: str) -> str:
+    """Return the bitmap of applied or retracted dots, compressed by zlib, in Base64."""
+    dots = store.dot_sets(origin)
+    return base64.b64encode(zlib.compress(bitmap.union([dots.applied, dots.retracted]), 1)).decode()
 
 
 def _errors(config: Config) -> dict[str, Any]:
@@ -106,6 +117,14 @@ def job_facts(
     return {
         "name": spec.name,
         "created": spec.created,
+        "manual_repair": spec.manual_repair,
+        "shared": spec.shared,
+        "stream": spec.stream
+        and {
+            "passed": max(0.0, time.time() - spec.stream.schedule.begins),
+            "seconds": spec.stream.schedule.seconds,
+            "stopped": folder.is_ending() or "stopped" in status.stats,
+        },
         "origins": {
             name: {
                 "total": o.total,

@@ -19,7 +19,7 @@ from wc.core import config
 #: Commands that need neither Redis nor its client.
 OF_FILES = (
     *("plan", "planning", "prepare", "activate", "files", "revise", "watch"),
-    *("check-folder", "end-stream"),
+    *("check-folder", "end-stream", "sample", "work", "allow-adoption"),
 )
 #: Commands for map-reduce jobs. All but expect-output read the tasks (wc/jobs/tasks.py) from
 #: standard input.
@@ -29,6 +29,17 @@ OF_TASKS = {
     "clear-tasks": "remove the intermediate folder",
     "expect-output": "rerun all tasks in one process; print progress and the output's SHA-256",
     "digests": "print the SHA-256 of each output part",
+}
+#: Other commands with no options but --config and --job.
+PLAIN = {
+    "planning": "print the progress of a running plan, in files",
+    "allow-adoption": "let jobs with manual repair adopt: {job: origins} on standard input",
+    "work": "print what each worker of this host has counted of a job",
+    "checkpoint": "save a checkpoint of this host's Redis now",
+    "jobs": "list all jobs with files, words, memory and outcome",
+    "names": "list the names of all jobs, and of deleted ones",
+    "delete": "delete jobs on this host: {name: origins} on standard input",
+    "watch": "print a job's progress as JSON lines until it has ended here",
 }
 
 
@@ -54,9 +65,11 @@ def parser() -> argparse.ArgumentParser:
         plan.add_argument(option, default=default, help="as in the job (default: %(default)s)")
     plan.add_argument("--records", type=int, default=0, help="records per batch of a CSV file")
     plan.add_argument("--none-ok", action="store_true", help="accept a glob without matches")
-    command("planning", "print the progress of a running plan, in files")
     command("check-folder", "check that a stream can watch a folder").add_argument(
         "--folder", required=True, help="absolute path"
+    )
+    command("sample", "write the sample text, and print its glob").add_argument(
+        "--files", type=int, default=1, help="number of files"
     )
     prepare = command("prepare", "store a job on this host: {spec, files} on standard input")
     prepare.add_argument("--activate", action="store_true", help="also start it")
@@ -107,14 +120,9 @@ def parser() -> argparse.ArgumentParser:
     merge.add_argument("--target", action="append", help="merge into this replica (repeatable)")
     for sub in (save, merge):
         sub.add_argument("--job", default="", help="the job's name (default: all jobs)")
-    command("checkpoint", "save a checkpoint of this host's Redis now")
-    command("jobs", "list all jobs with files, words, memory and outcome")
-    command("names", "list the names of all jobs, and of deleted ones")
-    command("delete", "delete jobs on this host: {name: origins} on standard input")
-    command("watch", "print a job's progress as JSON lines until it has ended here")
-    for name, text in OF_TASKS.items():
+    for name, text in (PLAIN | OF_TASKS).items():
         command(name, text)
-    for name in ("watch", "expect-output"):
+    for name in ("watch", "work", "expect-output"):
         commands.choices[name].add_argument("--job", required=True, help="the job's name")
     return parser
 

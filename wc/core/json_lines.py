@@ -21,8 +21,8 @@ def read(path: Path) -> Iterator[list[Any]]:
                 yield json.loads(line)
 
 
-def append(path: Path, rows: Iterable[Sequence[Any]]) -> None:
-    """Append rows durably."""
+def append(path: Path, rows: Iterable[Sequence[Any]], *, durable: bool = True) -> None:
+    """Append rows; if ``durable``, they survive a power cut."""
     with path.open("ab+") as file:
         if end := file.tell():
             file.seek(end - 1)
@@ -30,4 +30,5 @@ def append(path: Path, rows: Iterable[Sequence[Any]]) -> None:
                 file.write(b"\n")
         file.writelines(json.dumps(row).encode() + b"\n" for row in rows)
         file.flush()
-        os.fdatasync(file.fileno())
+        if durable:
+            os.fdatasync(file.fileno())

@@ -4,22 +4,27 @@ The first origin that answers adopts each origin whose replica has not answered 
 seconds. This needs shared files, which any host can read, and the origin's manifest. The manifest
 is on every replica or, if the origin was cut off from the beginning, in the folder of the planned
 job. When the origin comes back, it finds its dots settled. Splits that both hosts have enqueued
-have the same dots, so they count once.
+have the same dots, so they count once. With manual repair, a command must allow each adoption.
 """
 
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.driver.outbox import Outbox
-from wc.jobs import manifest_file
+from wc.jobs import manifest_file, repairs
+from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
+
+#: Seconds by which a command may notice sooner than the driver that a replica is gone.
+NOTICE_SECONDS = 5.0
 
 
 class Adoption:
@@ -32,14 +37,14 @@ class Adoption:
         spec: JobSpec,
         after: float,
         outbox: Callable[[str, Manifest], Outbox],
-        planned: Callable[[str], Manifest | None],
+        folder: JobFolder,
     ) -> None:
         self._replicas = replicas
         self._own = own
         self._spec = spec
         self._after = after
         self._outbox = outbox
-        self._planned = planned
+        self._folder = folder
         self._without_manifest: set[str] = set()
         self._is_stopped = False
         self.outboxes: dict[str, Outbox] = {}
@@ -61,10 +66,18 @@ class Adoption:
         Raises Unavailable.
         """
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
+        adopted = set(filter(self._is_allowed, adopted))
         for origin in self.outboxes.keys() - adopted:
             log.info("%s: %s is back, its splits are its own again", self._spec.name, origin)
             self.outboxes.pop(origin).close()
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
+
+    def _is_allowed(self, origin: str) -> bool:
+        """Return True if repair is automatic, or was typed during the origin's present absence."""
+        if not self._spec.manual_repair:
+            return True
+        gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
+        return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
     def _is_adopter(self) -> bool:
         """Return True if files are shared and this host is the first origin that answers."""
@@ -84,6 +97,7 @@ class Adoption:
                 outbox.close()
             self.outboxes[origin] = self._outbox(origin, manifest)
             self.outboxes[origin].share()
+            repairs.note_adopted(self._folder.path, origin)
             log.warning("%s: %s is away, its splits are adopted", self._spec.name, origin)
         elif outbox is None:
             if origin not in self._without_manifest:
@@ -97,4 +111,4 @@ class Adoption:
         copy = self._own.job(self._spec.name).manifest_copy(origin)
         if copy is not None:
             return manifest_file.unpack(copy[1]) if copy[0] > revision else None
-        return self._planned(origin) if revision < 0 else None
+        return self._folder.planned_manifest(origin) if revision < 0 else None

@@ -32,7 +32,7 @@ from wc.driver.replaced_files import ReplacedFiles
 from wc.driver.stream_end import final_manifest
 from wc.driver.stream_outbox import StreamOutbox
 from wc.driver.sum_leader import Sum, SumLeadership
-from wc.jobs import losses, manifest_file
+from wc.jobs import losses, manifest_file, repairs
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.stream_manifest import StreamManifest
@@ -71,7 +71,7 @@ class JobRun:
             spec,
             config.adopt_after_seconds,
             self._outbox,
-            folder.planned_manifest,
+            folder,
         )
         self._archive = Archive(folder.path)
         self._compaction = MidJobCompaction(
@@ -327,11 +327,14 @@ class JobRun:
         return bool(seqs)
 
     def _repair(self, origins: Sequence[str]) -> Report:
-        repair = Repair(self.replicas, self.spec.name, origins, archive=self._archive)
-        report = repair.run()
+        job, copies = self.spec.name, not self.spec.manual_repair
+        report = Repair(self.replicas, job, origins, archive=self._archive, copies=copies).run()
+        if not copies:
+            self._interval.lengthen()  # the job may wait for a person
         if report.copied:
             log.info("%s: copied %d dots between replicas", self.spec.name, report.copied)
             losses.add(self.folder.path, "driver", copied=report.copied)
+            repairs.note_copied(self.folder.path, "driver", report.received)
         return report
 
     def _publish(self, status: JobStatus) -> bool:
@@ -412,6 +415,7 @@ class JobRun:
             "files": manifest.files,
             "stats": status.stats,
             "losses": losses.total(self.folder.path),
+            "repairs": repairs.totals(self.folder.path),
             "state": status.digest,
             "published": extent and extent._asdict(),
             "seconds": time.time() - self._started,

@@ -184,6 +184,17 @@ class JobFolder:
         manifest_file.write(self.manifest_path, manifest)
         self._ending.unlink(missing_ok=True)
 
+    def allow_adoption(self, origin: str) -> None:
+        """Let the driver adopt an origin of a job with manual repair, until the origin is back."""
+        (self.path / f"adopt.{origin}").touch()
+
+    def adoption_allowed_at(self, origin: str) -> float:
+        """Return the time of the last ``allow_adoption``, in seconds since the epoch; or 0.0."""
+        try:
+            return (self.path / f"adopt.{origin}").stat().st_mtime
+        except FileNotFoundError:
+            return 0.0
+
     def write_progress(self, progress: dict[str, Any]) -> None:
         """Write the job's progress for ``read_progress``. Not durable."""
         atomic_file.write(self.path / "progress.json", json.dumps(progress), durable=False)

@@ -32,6 +32,7 @@ LATER = {
     "stream": None,
     "tasks": None,
     "rules": 1,
+    "manual_repair": False,
 }
 
 #: Types that JSON yields for a field of each type.
@@ -61,7 +62,8 @@ class JobSpec:
     that earlier versions cannot read, so that these refuse the job. ``workers``: the only ones that
     count it, such as h1/worker-0; all if empty. ``commit``: one of COMMITS. ``stream``: options of
     a stream. ``tasks``: options of one half of a map-reduce job. ``rules``: number of the rules by
-    which the tokenizer finds words (wc/text/tokenizers.py).
+    which the tokenizer finds words (wc/text/tokenizers.py). ``manual_repair``: only a command
+    copies splits between replicas, or lets a driver adopt them.
     """
 
     name: str
@@ -82,6 +84,7 @@ class JobSpec:
     stream: Stream | None = None
     tasks: Tasks | None = None
     rules: int = 1
+    manual_repair: bool = False
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):

@@ -28,7 +28,7 @@ from wc.core import config as configuration
 from wc.core import host_program, logs
 from wc.core.config import Config, ConfigError
 from wc.core.token_bucket import TokenBucket
-from wc.jobs import losses
+from wc.jobs import losses, repairs
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
@@ -158,9 +158,11 @@ class AntiEntropy:
             targets=[self._own.name],
             archive=Archive(self.config.jobs / spec.name),
             bucket=self.bucket,
+            copies=not spec.manual_repair,
         )
         report = repair.run()
         losses.add(self.config.jobs / spec.name, "repair", copied=report.copied)
+        repairs.note_copied(self.config.jobs / spec.name, "repair", report.received)
         if report.reached.intersection(self._peers):
             self._log(spec.name, report)
             self._settle_disputes(spec.name, report)

@@ -11,6 +11,7 @@ race with workers.
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
@@ -40,7 +41,7 @@ class Report:
     missing dots left for another repair by the rate limit. ``lost`` is the number of dots that a
     replica had marked, and whose counts it had lost. ``disputed`` has the ORIGIN/seq of
     disputed dots, and ``disputed_bases`` the origins of those inside bases
-    (wc/replication/disputes.py).
+    (wc/replication/disputes.py). ``received`` has the copied dots by replica.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -52,13 +53,19 @@ class Report:
     lost: int = 0
     disputed: list[str] = field(default_factory=list)
     disputed_bases: list[str] = field(default_factory=list)
+    received: Counter[str] = field(default_factory=Counter)
+
+    def add_copied(self, by_replica: dict[str, int]) -> None:
+        self.received.update(by_replica)
+        self.copied += sum(by_replica.values())
 
 
 class Repair:
     """A repair of one job. ``sources`` and ``targets`` are names of replicas; None means all.
 
     ``archive`` is this host's, if it has one: it has deltas that the replicas have folded.
-    ``bucket`` limits the rate of copying; None means no limit.
+    ``bucket`` limits the rate of copying; None means no limit. Unless it ``copies``, missing dots
+    are left to a manual repair, and not reported.
     """
 
     def __init__(
@@ -71,6 +78,7 @@ class Repair:
         targets: Sequence[str] | None = None,
         archive: Archive | None = None,
         bucket: TokenBucket | None = None,
+        copies: bool = True,
     ) -> None:
         self._replicas = replicas
         self._job = job
@@ -79,6 +87,7 @@ class Repair:
         self._targets = set(replicas.by_name if targets is None else targets)
         self._archive = archive
         self._bucket = bucket
+        self._copies = copies
 
     def run(self, *, check: bool = False) -> Report:
         """Compare replicas, and copy missing dots unless ``check``. Never raises for a lost
@@ -125,6 +134,8 @@ class Repair:
         applied = bitmap.union([h.applied for h in have.values()])
         report.compared += bitmap.count(applied)
         missing = [*self._lacks(have, "applied").values(), *self._lacks(have, "retracted").values()]
+        if any(missing) and not self._copies:
+            return
         report.missing += sum(map(len, missing))
         if not any(missing):
             dispute = find_dispute(self._replicas, self._job, origin, have)
@@ -176,7 +187,7 @@ class Repair:
                 gained = self._take_base(origin, name, source, have, report)
             except (Unavailable, Rejected):
                 continue  # a replica returned to a checkpoint, or has a larger base: next time
-            report.copied += len({seq for seq in lacks if seq <= gained})
+            report.add_copied({name: sum(seq <= gained for seq in lacks)})
             changed = changed or gained > 0
         return changed
 
@@ -242,7 +253,7 @@ class Repair:
 
         targets = [self._replicas.by_name[name] for name in lacks]
         self._moved(sum(map(len, deltas.values())), report)
-        report.copied += sum(self._replicas.ask_all(write, targets).values())
+        report.add_copied(self._replicas.ask_all(write, targets))
 
     # Retracted dots.
 
@@ -261,7 +272,7 @@ class Repair:
             return replica.job(self._job).retract(origin, marks).count(1) if marks else 0
 
         targets = [self._replicas.by_name[name] for name in lacks]
-        report.copied += sum(self._replicas.ask_all(write, targets).values())
+        report.add_copied(self._replicas.ask_all(write, targets))
 
     def _contents(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
         sources = self._involved(self._sources | self._targets)

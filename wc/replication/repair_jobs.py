@@ -7,15 +7,20 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.status import JobStatus
+from wc.jobs import repairs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs
 from wc.replication.read_repair import Repair
+from wc.replication.side_by_side import SideBySide, quiet_statuses
 
 #: Maximum number of rounds for a job. While workers commit, each round finds new dots.
 ROUNDS = 5
+#: Maximum number of jobs whose replicas are shown before and after.
+SHOWN_JOBS = 3
 
 
 def repair_jobs(
@@ -43,11 +48,15 @@ def repair_jobs(
     reached, unreachable: names of the replicas that took part, and of those that did not answer;
     refused: {replica: reason} of those that took part and answered a call with an error;
     disputed: "JOB ORIGIN/seq" of each disputed dot;
-    disputed_bases: {"job", "origin", "input"} of those inside bases.
+    disputed_bases: {"job", "origin", "input"} of those inside bases;
+    before, after: {job: its replicas (wc/replication/side_by_side.py)} of the latest jobs that
+    differed, or else of the latest job.
     """
-    started = time.monotonic()
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)
+    shown = {spec.name: SideBySide(replicas, spec) for spec in _shown(replicas, specs)}
+    before = {name: sides.read() for name, sides in shown.items()}
+    started = time.monotonic()
     all_names = list(replicas.by_name)
     involved = {
         *(all_names if sources is None else sources),
@@ -70,6 +79,8 @@ def repair_jobs(
                 targets=targets,
                 archive=None if jobs is None else Archive(jobs / spec.name),
             ).run(check=check)
+            if jobs is not None:
+                repairs.note_copied(jobs / spec.name, "read-repair", report.received)
             reached |= report.reached
             compared = max(compared, report.compared)
             for key in ("missing", "copied", "bytes", "lost"):
@@ -83,7 +94,8 @@ def repair_jobs(
         )
         totals["compared"] += compared
         totals["left"] += max(0, report.missing - report.copied)
-    statuses = [_statuses(replicas, spec) for spec in specs]
+    seconds = time.monotonic() - started
+    statuses = [quiet_statuses(replicas, spec) for spec in specs]
     uncounted = sum(min((s.unsettled for s in found.values()), default=0) for found in statuses)
     converged = known.keys() == replicas.by_name.keys() and all(
         _agree(found, replicas.by_name.keys()) for found in statuses
@@ -92,7 +104,9 @@ def repair_jobs(
         "jobs": [spec.name for spec in specs],
         **totals,
         "rounds": rounds,
-        "seconds": time.monotonic() - started,
+        "seconds": seconds,
+        "before": before,
+        "after": before if check else {n: s.read(until_equal=converged) for n, s in shown.items()},
         "uncounted": uncounted,
         "converged": converged and not (totals["lost"] and uncounted),
         "agreed": known.keys() >= involved and all(_agree(found, involved) for found in statuses),
@@ -116,8 +130,10 @@ def _specs(
     return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
 
-def _statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
-    return replicas.ask_all(lambda replica: replica.job(spec.name).status(spec.origins))
+def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
+    found = replicas.ask_all(lambda replica: replica.statuses(specs[-BATCH_JOBS:])).values()
+    differing = [s for s in specs[-BATCH_JOBS:] if len({f[s.name].digest for f in found}) > 1]
+    return differing[-SHOWN_JOBS:] or specs[-1:]
 
 
 def _agree(statuses: Mapping[str, JobStatus], names: Collection[str]) -> bool:

@@ -18,7 +18,7 @@ from typing import Any
 
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import worker_files
+from wc.core import work_log, worker_files
 from wc.jobs.folder import JobFolder
 
 log = logging.getLogger(__name__)
@@ -46,6 +46,7 @@ class Recorder(threading.Thread):
     host
     oldest     age of the oldest split in flight (s)
     workers    {name: process id}
+    work       {worker: [bytes, seconds of counting]} since the job began
     memory     {driver, workers} in bytes
     redis      {id, memory}, or null
     stats      see STATS
@@ -84,6 +85,8 @@ class Recorder(threading.Thread):
             row = {"at": time.time(), "host": self._own.name, **self._figures()}
             workers = worker_files.live_workers(self._folder.path.parent)
             row["workers"] = workers
+            work = work_log.of_job(self._folder.path.parent, self._folder.name)
+            row["work"] = {name: [w.bytes, round(w.seconds, 4)] for name, w in work.items()}
             row["memory"] = {
                 "driver": worker_files.resident_bytes(os.getpid()),
                 "workers": sum(map(worker_files.resident_bytes, workers.values())),

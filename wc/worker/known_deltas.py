@@ -14,12 +14,12 @@ from wc.backends.replica_set import ReplicaSet
 
 
 def known_deltas(
-    replicas: ReplicaSet, job: str, claims: Sequence[Claim]
+    replicas: ReplicaSet, job: str, claims: Sequence[Claim], *, fetch: bool = True
 ) -> tuple[dict[int, bytes], set[int]]:
     """Return the deltas that some replica has, by seq, and the seqs that need no work.
 
     The claims are from one queue. A split that is retracted, or inside a replica's base, needs
-    neither counting nor a copy.
+    neither counting nor a copy. Without ``fetch``, neither does any split that a replica has.
     """
     origin, seqs = claims[0].origin, [claim.seq for claim in claims]
     copies: dict[int, bytes] = {}
@@ -30,8 +30,8 @@ def known_deltas(
         dots = list(zip(seqs, answer, strict=True))
         retracted.update(seq for seq, (_, is_retracted) in dots if is_retracted)
         new_seqs = [seq for seq, (is_applied, _) in dots if is_applied and seq not in copies]
-        if new_seqs:
-            applied.update(new_seqs)
+        applied.update(new_seqs)
+        if new_seqs and fetch:
             with suppress(Unavailable):
                 deltas = replicas.by_name[name].job(job).deltas(origin, new_seqs)
                 copies |= {s: d for s, d in zip(new_seqs, deltas, strict=True) if d is not None}

@@ -26,7 +26,8 @@ from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core.background_call import BackgroundCall
 from wc.core.config import Config
-from wc.jobs import losses
+from wc.core.work_log import Work, WorkLog
+from wc.jobs import losses, repairs
 from wc.jobs.spec import JobSpec
 from wc.worker.commit_variants import variants
 from wc.worker.committer import Committer, ShutdownRequested
@@ -77,6 +78,7 @@ class Stepper:
         self._background = BackgroundCall("commit")
         self._search_at = 0.0  # monotonic seconds
         self._refused = WaitNote(config.jobs, self._worker)
+        self._work = WorkLog(config.jobs, self._worker)
 
     def step(self, spec: JobSpec) -> bool:
         """Claim and count a batch of the job's splits, and begin to commit it.
@@ -90,7 +92,7 @@ class Stepper:
         self._crash.at("after-claim")
         leased = [claim for claim in claims if claim.deliveries]
         self._leases.hold(spec.name, leased)
-        copies, done = known_deltas(self._replicas, spec.name, claims)
+        copies, done = known_deltas(self._replicas, spec.name, claims, fetch=not spec.manual_repair)
         self._drop(spec, [claim for claim in claims if claim.seq in done])
         batch = self._count(spec, [c for c in claims if c.seq not in done], copies)
         self._background.run(partial(self._commit, spec, batch, leased))
@@ -145,7 +147,7 @@ class Stepper:
             for origin in sorted(spec.origins, key=lambda origin: origin != host)
             if origin in queues and origin in self._replicas.by_name
         ]
-        if spec.stream and time.monotonic() < self._search_at:
+        if spec.stream and replicas and time.monotonic() < self._search_at:
             yield replicas[0], lambda q: q.claim(self._name, spec.batch, queues)
             return
         self._search_at = time.monotonic() + SEARCH_SECONDS
@@ -167,7 +169,7 @@ class Stepper:
     # Count.
 
     def _count(self, spec: JobSpec, claims: list[Claim], copies: dict[int, bytes]) -> Batch:
-        batch = Batch([], [], [], [])
+        batch, begun = Batch([], [], [], []), time.monotonic()
         for claim in claims:
             if self._stopping():
                 break
@@ -188,6 +190,10 @@ class Stepper:
             batch.deltas.append(delta)
             batch.seconds.append(time.thread_time() - started)
             batch.copied.append(claim.seq in copies)
+        if sizes := [claim.split.length for claim in batch.claims if claim.seq not in copies]:
+            seconds = time.monotonic() - begun
+            cpu = 0.0 if spec.tasks else sum(batch.seconds)  # a task runs in another process
+            self._work.add(Work(spec.name, time.time(), seconds, cpu, len(sizes), sum(sizes)))
         return batch
 
     def _count_one(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
@@ -245,6 +251,8 @@ class Stepper:
                     self._note_waste(spec, batch.claims[0], wasted)
                 copied = sum(c and was_new for c, was_new in zip(batch.copied, new, strict=True))
                 losses.add(self._config.jobs / spec.name, self._worker, copied=copied)
+                home = batch.claims[0].home
+                repairs.note_copied(self._config.jobs / spec.name, self._worker, {home: copied})
         except ShutdownRequested:
             pass
         finally:

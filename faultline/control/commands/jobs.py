@@ -16,10 +16,18 @@ from threading import Thread
 from typing import Any, TextIO
 
 from faultline.control import options, progress_bar
+from faultline.control import workers as worker_figures
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.commands.results import top_words
 from faultline.control.formats import plural
-from faultline.control.jobs import commit_variants, input_patterns, job_list, job_start, revise_job
+from faultline.control.jobs import (
+    commit_variants,
+    drift,
+    input_patterns,
+    job_list,
+    job_start,
+    revise_job,
+)
 from faultline.control.jobs.job_progress import follow
 from faultline.control.jobs.job_results import (
     dead_lines,
@@ -30,6 +38,8 @@ from faultline.control.jobs.job_results import (
 )
 from faultline.control.jobs.job_start import Request
 from faultline.control.jobs.revise_job import Revision
+from faultline.control.runs import recorded
+from faultline.control.stream import sample
 from provision.exit_codes import DONE, FAILED, INTERRUPTED, Interrupted, UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Typed, count
@@ -49,6 +59,22 @@ def start_job(
     """Start a job, or attach to it, and follow it to its end. ``typed``: those of `job_request`."""
     inventory = open_inventory(inventory_path)
     limit = inventory.job.top if top is None else options.WORDS.option("--top", top)
+    out = sys.stderr if as_json else sys.stdout
+    is_bare = not typed["inputs"] and typed["name"] is None and not (replace or typed["update"])
+    if is_bare and inventory.job.input:
+        typed["inputs"] = [inventory.job.input]
+        print_text(f"counting {inventory.job.input}, the [job] input of {inventory.path}", out)
+        print_text("other files: fab start-job --input '/path/*.txt'", out)
+    elif is_bare and not any(typed[option] for option in ("split_size", "local", "commit")):
+        typed["name"] = "sample"
+        request = job_request(inventory, **typed)
+        with Cluster(inventory) as cluster:
+            if not (name := sample.running(cluster)):
+                spec = sample.start(cluster, request)
+                answer = {"job": spec["name"], "attached": False, "sample": True}
+                print_answer(answer, sample.lines(spec), as_json=as_json)
+                return DONE
+        typed["name"] = name
     request = job_request(inventory, **typed)
     if replace and (typed["update"] or not request.name or not request.input):
         raise UsageError(
@@ -63,6 +89,18 @@ def start_job(
             no_wait=no_wait,
             as_json=as_json,
         )
+    return _run(inventory, request, limit, no_wait=no_wait, replace=replace, as_json=as_json)
+
+
+def _run(
+    inventory: Inventory,
+    request: Request,
+    limit: int,
+    *,
+    no_wait: bool,
+    replace: bool,
+    as_json: bool,
+) -> int:
     out = sys.stderr if as_json else sys.stdout
     begun: list[str] = []
     with Cluster(inventory) as cluster:
@@ -99,7 +137,10 @@ def start_job(
         if job.attached and progress.had_ended:
             hint = "--replace counts anew"
             print_text(f"job {job.name}: it had already ended; nothing was counted ({hint})", out)
-        for text in summary_lines(job.spec, progress):
+        data = recorded.ask(cluster, job.name, job.spec["created"])
+        workers = worker_figures.of_run(cluster, job.name, data)
+        answer |= {"workers": workers, "repairs": drift.repairs(progress.outcomes)}
+        for text in (*summary_lines(job.spec, progress), *worker_figures.lines(workers)):
             print_text(text, out)
         results = {"complete": complete, **figures(job.spec, progress)}
         answer |= {"attached": job.attached, **results}
@@ -107,7 +148,7 @@ def start_job(
         more, outdated = _files_since(cluster, request, job)
         if limit and not as_json:
             print_words(answer["words"])
-        run = try_to_record(cluster, job.spec, results)
+        run = try_to_record(cluster, job.spec, results, recorded_data=data)
         if as_json:
             print_json(answer | more | {"run": run})
     return DONE if complete and not outdated else FAILED
@@ -175,14 +216,18 @@ def job_request(
     publish: Typed,
     commit: Typed,
     update: bool,
+    repair: Typed = None,
 ) -> Request:
     """Check the options of `start-job`, and add the inventory's defaults. Raises UsageError."""
     if update and not name:
         raise UsageError("--update: name the job whose files have changed, --name NAME")
-    if update and publish:
+    if update and (publish or repair):
+        option = "--publish" if publish else "--repair"
         raise UsageError(
-            "--publish: a job keeps what it was started with; leave it out of --update"
+            f"{option}: a job keeps what it was started with; leave it out of --update"
         )
+    if repair is not None:
+        repair = options.REPAIR.option("--repair", repair)
     if not inputs and not name:
         raise UsageError("--input is missing: name the files to count, --input '/path/*.txt'")
     if local and inventory.cluster.connection == "netns":
@@ -216,6 +261,7 @@ def job_request(
         workers=0 if workers is None else count(1, all_workers).option("--workers", workers),
         publish=None if publish is None else options.PUBLISH.option("--publish", publish),
         commit=commit_variants.option(commit, inventory, publish=publish, update=update),
+        repair=repair if len(inventory.replicas) > 1 else None,  # one replica needs no repair
     )
 
 

@@ -14,7 +14,7 @@ from faultline.control import options
 from faultline.control import verify as verify_job
 from faultline.control.cluster import Answer, Cluster, require_counting
 from faultline.control.formats import plural
-from faultline.control.jobs import job_start
+from faultline.control.jobs import each_replica, job_start
 from faultline.control.jobs.job_results import absence_lines, verdict_lines
 from faultline.control.jobs.job_state import ask, job_state, latest
 from faultline.control.mapreduce.verifying import verdict_line
@@ -22,6 +22,7 @@ from faultline.control.progress_bar import show_activity
 from faultline.control.read_repair import read_repair as repair_replicas
 from faultline.control.read_repair import repair_lines, replica_names
 from provision.exit_codes import DONE, FAILED, UsageError
+from provision.inventory.model import Host
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
 from provision.output import print_answer, print_json, print_text
@@ -30,21 +31,41 @@ from provision.output import print_answer, print_json, print_text
 DIFFERENCES = "10"
 
 
-def top_words(cluster: Cluster, job: str, limit: int, *, repair_first: bool = False) -> Answer:
+def top_words(
+    cluster: Cluster,
+    job: str,
+    limit: int,
+    *,
+    repair_first: bool = False,
+    hosts: Sequence[Host] = (),
+) -> Answer:
     """Return a job's most frequent words, from the first host that answers. Raises HostError."""
     words = ["top", "--job", job, "--limit", str(limit), *(["--repair"] if repair_first else [])]
-    return cluster.first(lambda host: cluster.ask(host, *words), cluster.inventory.replicas)
+    return cluster.first(
+        lambda host: cluster.ask(host, *words), hosts or cluster.inventory.replicas
+    )
 
 
 def top(
-    inventory_path: Typed, *, job: Typed, limit: Typed, repair_first: bool, as_json: bool
+    inventory_path: Typed,
+    *,
+    job: Typed,
+    limit: Typed,
+    repair_first: bool,
+    as_json: bool,
+    host: Typed = None,
+    each: bool = False,
 ) -> int:
     inventory = open_inventory(inventory_path)
     maximum = inventory.job.top if limit is None else options.ROWS.option("--limit", limit)
+    hosts = each_replica.chosen(inventory, host, each=each)
     with Cluster(inventory) as cluster:
         name, state = _state(cluster, job or "")
-        answer = top_words(cluster, name, maximum, repair_first=repair_first)
+        answer = top_words(cluster, name, maximum, repair_first=repair_first, hosts=hosts)
         answer |= _state(cluster, name)[1] if repair_first else state
+        if len(hosts) > 1 or each:
+            words = each_replica.top(cluster, name, maximum, hosts)
+            return _side_by_side(answer, each_replica.count(cluster, name, words, hosts), as_json)
     if as_json:
         print_json(answer)
     else:
@@ -56,6 +77,16 @@ def top(
         print_text(_title(answer))
         print_words(answer["words"])
     return DONE
+
+
+def _side_by_side(answer: Answer, replicas: dict[str, Answer], as_json: bool) -> int:
+    """Print the counts of several replicas. The exit code is FAILED if one does not answer."""
+    lines = repair_lines(answer["repair"], check=False) if "repair" in answer else []
+    lines += [f"{answer['job']}: {answer.get('headline', answer['state'])}"]
+    lines += [f"  waits for {reason}" for reason in answer["waits_for"]]
+    lines += each_replica.lines(replicas)
+    print_answer(answer | {"replicas": replicas}, lines, as_json=as_json)
+    return FAILED if any("error" in replica for replica in replicas.values()) else DONE
 
 
 def _state(cluster: Cluster, job: str) -> tuple[str, Answer]:
@@ -77,8 +108,9 @@ def _state(cluster: Cluster, job: str) -> tuple[str, Answer]:
 
 def _title(answer: Answer) -> str:
     total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
+    state = answer.get("headline", answer["state"])
     lines = [
-        f"{answer['job']} on {answer['host']}: {answer['state']}, {answer['applied']}/{total}",
+        f"{answer['job']} on {answer['host']}: {state}, {answer['applied']}/{total}",
         *(f"  waits for {reason}" for reason in answer["waits_for"]),
     ]
     if not answer["waits_for"]:  # else it waits for these hosts
@@ -87,9 +119,17 @@ def _title(answer: Answer) -> str:
 
 
 def count(
-    inventory_path: Typed, *, words: Typed, word: Sequence[str] | None, job: Typed, as_json: bool
+    inventory_path: Typed,
+    *,
+    words: Typed,
+    word: Sequence[str] | None,
+    job: Typed,
+    as_json: bool,
+    host: Typed = None,
+    each: bool = False,
 ) -> int:
     inventory = open_inventory(inventory_path)
+    hosts = each_replica.chosen(inventory, host, each=each)
     requested = [*(words or "").split(), *(word or ())]
     if not requested:
         raise UsageError("--words is missing: name the words, --words 'the of'")
@@ -102,9 +142,12 @@ def count(
         name, state = _state(cluster, job or "")
         answer = cluster.first(
             lambda host: cluster.ask(host, "count", "--job", name, stdin=json.dumps(requested)),
-            inventory.replicas,
+            hosts or inventory.replicas,
         )
         answer |= state
+        if len(hosts) > 1 or each:
+            replicas = each_replica.count(cluster, name, requested, hosts)
+            return _side_by_side(answer, replicas, as_json)
     if as_json:
         print_json(answer)
     else:

@@ -3,6 +3,7 @@ program of the user's own is not ready."""
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -21,7 +22,15 @@ from provision.output import print_json
 WATCH_SECONDS = "2"
 
 
-def status(inventory_path: Typed, *, job: Typed, watch: bool, every: Typed, as_json: bool) -> int:
+def status(
+    inventory_path: Typed,
+    *,
+    job: Typed,
+    watch: bool,
+    every: Typed,
+    as_json: bool,
+    everything: bool = False,
+) -> int:
     inventory = open_inventory(inventory_path)
     pause = options.EVERY.option("--every", every or WATCH_SECONDS)
     with Cluster(inventory, may_only_run=not job) as cluster:
@@ -29,7 +38,7 @@ def status(inventory_path: Typed, *, job: Typed, watch: bool, every: Typed, as_j
             job = str(job_start.require(cluster, job)["name"])
         if watch:
             # Ctrl-C ends the display.
-            with suppress(KeyboardInterrupt), _screen(as_json) as show:
+            with suppress(KeyboardInterrupt), _screen(as_json, everything) as show:
                 while True:
                     show(gather(cluster, job or ""))
                     time.sleep(pause)
@@ -41,9 +50,13 @@ def status(inventory_path: Typed, *, job: Typed, watch: bool, every: Typed, as_j
         # Programs need no tables, and rich takes long to import.
         from rich.console import Console  # noqa: PLC0415
 
-        from faultline.control.status import tables  # noqa: PLC0415
+        from faultline.control.status import screen, tables  # noqa: PLC0415
 
-        Console().print(tables.render(current))
+        console = Console()
+        is_short = sys.stdout.isatty() and not everything
+        console.print(
+            screen.render(current, console.height) if is_short else tables.render(current)
+        )
     healthy = all(
         (host["processes"] or host["idle"]) and not (host["not_ready"] or host["error"])
         for host in current["hosts"].values()
@@ -52,14 +65,17 @@ def status(inventory_path: Typed, *, job: Typed, watch: bool, every: Typed, as_j
 
 
 @contextmanager
-def _screen(as_json: bool) -> Iterator[Callable[[dict[str, Any]], None]]:
+def _screen(as_json: bool, everything: bool) -> Iterator[Callable[[dict[str, Any]], None]]:
     """Yield a function that shows a status: as an object, or on screen in place of the last one."""
     if as_json:
         yield print_json
         return
     from rich.live import Live  # noqa: PLC0415 - as above
 
-    from faultline.control.status import screen  # noqa: PLC0415
+    from faultline.control.status import screen, tables  # noqa: PLC0415
 
     with Live(auto_refresh=False) as live:
-        yield lambda current: live.update(screen.render(current), refresh=True)
+        yield lambda current: live.update(
+            tables.render(current) if everything else screen.render(current, live.console.height),
+            refresh=True,
+        )

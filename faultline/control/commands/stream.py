@@ -11,10 +11,11 @@ from dataclasses import replace
 from typing import Any, TextIO
 
 from faultline.control import options
+from faultline.control import workers as worker_figures
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.commands.jobs import job_request
 from faultline.control.commands.results import top_words
-from faultline.control.jobs import job_start
+from faultline.control.jobs import drift, job_start
 from faultline.control.jobs.job_progress import Progress, follow
 from faultline.control.jobs.job_start import JobError, Request
 from faultline.control.runs import recorded
@@ -39,6 +40,7 @@ def stream(
     top: Typed,
     no_wait: bool,
     as_json: bool,
+    repair: Typed = None,
     **typed: Any,
 ) -> int:
     """Start a stream, and follow it to its end. ``typed``: those of `stream_options`."""
@@ -71,6 +73,7 @@ def stream(
         publish=None,
         commit=None,
         update=False,
+        repair=repair,
     )
     records = 0
     if request.tokenizer == "tweets-csv":  # the unit is a batch of tweets
@@ -125,12 +128,14 @@ def watch(cluster: Cluster, spec: Answer, out: TextIO) -> Answer:
             ) from None
     data = recorded.ask(cluster, spec["name"], spec["created"])
     figures = summary.figures(spec, progress, data)
-    for line in summary.lines(spec["name"], figures, progress):
+    workers = worker_figures.of_run(cluster, spec["name"], data)
+    for line in (*summary.lines(spec["name"], figures, progress), *worker_figures.lines(workers)):
         print_text(line, out)
     run = try_to_record(cluster, spec, figures, recorded_data=data)
     if run and figures["shed"]:
         print_text(f"{run}/{SHED} names the files that were shed", out)
-    return {"job": spec["name"], **figures, "run": run}
+    repairs = drift.repairs(progress.outcomes)
+    return {"job": spec["name"], **figures, "workers": workers, "repairs": repairs, "run": run}
 
 
 def _follow(cluster: Cluster, spec: Answer, out: TextIO) -> Progress:

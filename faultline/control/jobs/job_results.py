@@ -9,6 +9,7 @@ from typing import Any
 
 from faultline.control.cluster import Answer
 from faultline.control.formats import format_duration, format_size, plural
+from faultline.control.jobs import drift
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.jobs.revise_job import Revision
 
@@ -109,7 +110,9 @@ def summary_lines(spec: Answer, progress: Progress) -> list[str]:
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
         counted += f" and the files of {', '.join(unknown)}"
-    if totals["revised"]:
+    if spec.get("stream"):  # its schedule, not the workers, decided how long it took
+        lines = [f"job {spec['name']}: {state}, {counted}"]
+    elif totals["revised"]:
         took = f"its last update took {format_duration(totals['seconds'])}"
         lines = [f"job {spec['name']}: {state}, {counted}; {took}"]
     else:
@@ -133,6 +136,7 @@ def summary_lines(spec: Answer, progress: Progress) -> list[str]:
         )
     if incidents := events(totals["stats"], totals["losses"]):
         lines.append(incidents)
+    lines += drift.repair_texts(drift.repairs(progress.outcomes))
     lines += uncounted_lines(shed, unsent)
     if progress.away:
         was, its = ("was", "its") if len(progress.away) == 1 else ("were", "their")

@@ -66,6 +66,7 @@ class Request:
     ``commit``: a variant (commit_variants.py), None for the default. ``stream``: the options of a
     stream (control/stream/options.py). ``records``: the number of tweets in an input, 0 for whole
     files. ``tasks``: the map or reduce tasks of a map-reduce job, whose inputs are ``rows``.
+    ``repair``: "auto" or "manual", None for the default.
     """
 
     input: str
@@ -84,6 +85,7 @@ class Request:
     tasks: Answer | None = None
     rows: Sequence[Row] | None = None
     is_new: bool = False
+    repair: str | None = None
 
 
 @dataclass(frozen=True)
@@ -235,6 +237,8 @@ def require_same(request: Request, spec: Answer) -> None:
         differences.append(f"publish {words.get(existing['publish'], existing['publish'])}")
     if request.commit not in (None, commit_variants.commit_variant(spec)):
         differences.append(f"--commit {commit_variants.commit_variant(spec)}")
+    if request.repair not in (None, repair := "manual" if spec.get("manual_repair") else "auto"):
+        differences.append(f"--repair {repair}")
     if not (request.tasks or {}).items() <= (spec.get("tasks") or {}).items():
         differences.append("another app, or other options of map-reduce")
     if differences:
@@ -296,6 +300,7 @@ def specify(cluster: Cluster, request: Request, shares: dict[str, list[Row]]) ->
         "stream": request.stream and _with_start_time(request.stream, len(sizes)),
         "tasks": request.tasks,
         "rules": None if request.tasks else WORD_RULES,
+        "manual_repair": request.repair == "manual",
     }
     mean = total // max(1, len(sizes))
     files_in_split = max((files_per_split(rows) for rows in shares.values()), default=1)

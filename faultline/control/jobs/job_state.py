@@ -8,16 +8,18 @@ number here includes them, whether or not they had been applied.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import plural
+from faultline.control.jobs import drift
 from provision.inventory.model import Host
 
 #: In the order in which a job passes them; it ends in one of the last two.
 STATES = ("enqueueing", "counting", "converging", "publishing", "complete", "incomplete")
 ENDED = STATES[-2:]
+STREAM_END = "the end of the stream (now: fab end-stream)"
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,25 @@ class JobState:
     origins: dict[str, dict[str, Any]]
     dead: dict[str, Any]
     silent: dict[str, str]
+    missing: dict[str, int] = field(default_factory=dict)
+    """The number of splits that each replica lacks and another has."""
+    manual_repair: bool = False
+    needs_repair: bool = False
+    """True if the job cannot end until somebody types read-repair, its first pending step."""
+    stream: Answer | None = None
+    """Of a stream: {"passed", "seconds": its length or 0, "stopped": by end-stream}."""
+
+    @property
+    def is_sending(self) -> bool:
+        return STREAM_END in self.waits_for
+
+    @property
+    def headline(self) -> str:
+        """The state in a few words, for people."""
+        if not (self.stream and self.is_sending):
+            return self.state
+        length = f" of {self.stream['seconds']:g}" if self.stream["seconds"] else ""
+        return f"streaming for {self.stream['passed']:.0f}{length} s"
 
     @property
     def ended(self) -> bool:
@@ -58,6 +79,8 @@ class JobState:
             "ended": self.ended,
             "waits_for": list(self.waits_for),
             "unreachable": self.silent,
+            "headline": self.headline,
+            "needs_repair": self.needs_repair,
         }
 
     @property
@@ -72,7 +95,19 @@ class JobState:
 
 def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dict[str, Answer]:
     """Ask each replica's host, or each of `hosts`, about its replica and the job."""
-    selected = cluster.inventory.replicas if hosts is None else hosts
+    selected = list(cluster.inventory.replicas if hosts is None else hosts)
+    answers = _ask(cluster, name, selected)
+    state = job_state(name or latest(answers.values()), answers)
+    if state and state.needs_repair:  # unless that was only a commit under way
+        answering = [host for host in selected if answers[host.name]["job"]]
+        for host, answer in _ask(cluster, name, answering).items():
+            earlier, answers[host] = answers[host]["job"], answer
+            if answer["job"] and answer["job"]["name"] == earlier["name"]:
+                answer["job"]["earlier_dots"] = earlier.get("dots", {})
+    return answers
+
+
+def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, Answer]:
     results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer
@@ -112,8 +147,13 @@ def job_state(name: str, answers: Mapping[str, Answer]) -> JobState | None:
     dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
     shed = any((job.get("outcome") or {}).get("shed") for job in jobs.values())
     state, reasons = "incomplete" if dead or shed else "complete", []
+    streams = [job["stream"] for job in jobs.values() if job.get("stream")]
+    stream = min(streams, key=lambda one: bool(one["stopped"]), default=None)
+    unsent, is_revised = _not_enqueued(best), any(o.get("revision") for o in best.values())
+    if unsent and stream and not stream["stopped"] and not is_revised:
+        unsent = [STREAM_END]
     for phase, pending in (
-        ("enqueueing", _not_enqueued(best)),
+        ("enqueueing", unsent),
         ("counting", _not_counted(best)),
         ("converging", _not_equal(jobs, best, unaware)),
         ("publishing", _not_ended(jobs)),
@@ -126,14 +166,35 @@ def job_state(name: str, answers: Mapping[str, Answer]) -> JobState | None:
             ]
             reasons += _refusals(answers, jobs, silent)
             break
+    missing = drift.missing(jobs)
+    is_manual = any(job.get("manual_repair") for job in jobs.values())
+    by_hand = _manual_steps(jobs, missing, silent, state) if is_manual and reasons else []
     return JobState(
         name,
         state,
-        tuple(reasons),
+        (*by_hand, *reasons),
         {o: _live(best[o]) | {"dead": best[o]["dead"]} for o in origins},
         dead,
         silent,
+        missing,
+        is_manual,
+        bool(by_hand),
+        stream,
     )
+
+
+def _manual_steps(
+    jobs: dict[str, Answer], missing: dict[str, int], silent: dict[str, str], state: str
+) -> list[str]:
+    """Return what only a typed read repair will do."""
+    if text := drift.missing_text(missing):
+        return [f"fab read-repair: {text}"]
+    if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
+        return ["fab read-repair: the replicas differ"]
+    gone = ", ".join(silent)
+    if gone and state in STATES[:2] and any(job.get("shared") for job in jobs.values()):
+        return [f"{gone} to return, or fab read-repair to have its splits adopted"]
+    return []
 
 
 def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:

@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Any
 
 from faultline.control.formats import format_checkpoint, plural
+from faultline.control.jobs.drift import repair_texts
 from faultline.control.runs.seconds import Row
 
 Event = dict[str, Any]
@@ -41,6 +42,15 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
         f"checkpoint failed: {failed}" if failed else f"checkpoint: {format_checkpoint(checkpoint)}"
     )
     return event(host, "checkpoint", text, checkpoint["at"])
+
+
+def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
+    """Return the event of a row of wc/jobs/repairs.py: on the adopter, or on the mended replica."""
+    row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
+    (text,) = repair_texts([row])
+    if action == "adopted":
+        return event(host, "adoption", text, at)
+    return event(replica, "read-repair" if process == "read-repair" else "repair", text, at)
 
 
 def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -20,11 +21,12 @@ ANSWER_SECONDS = 10.0
 
 @dataclass(frozen=True)
 class _HostData:
-    """Rows, faults and checkpoints recorded by one host."""
+    """Rows, faults, checkpoints and repairs recorded by one host."""
 
     rows: list[Row]
     faults: list[dict[str, Any]]
     checkpoints: list[dict[str, Any]]
+    repairs: Sequence[list[Any]] = ()
 
 
 @dataclass(frozen=True)
@@ -43,6 +45,11 @@ class RunData:
         """The time of the last measurement of any host."""
         return max([self.start, *(float(rows[-1]["at"]) for rows in self.rows.values())])
 
+    def faults(self, host: str, target: str) -> list[str]:
+        """Return the texts of the faults that hit a process during the run, each once."""
+        during = (fault for fault in self._host_data[host].faults if fault["began"] <= self.end)
+        return list(dict.fromkeys(fault["text"] for fault in during if fault["target"] == target))
+
     def events(self, end: float) -> list[Event]:
         """Return the events until `end`, in order (control/runs/events.py)."""
         all_events: list[Event] = []
@@ -54,6 +61,7 @@ class RunData:
             all_events += (
                 events.of_checkpoint(name, checkpoint) for checkpoint in data.checkpoints
             )
+            all_events += (events.of_repair(name, *row) for row in data.repairs)
             all_events += events.of_rows(name, self.rows[name])
         all_events += events.of_digests(self.rows)
         during = (e for e in all_events if e["at"] <= end and (e["until"] or e["at"]) >= self.start)
@@ -77,15 +85,17 @@ def _ask(cluster: Cluster, host: Host, job: str, start: float) -> _HostData:
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)
-    # Read the files of wc/replication/checkpoints.py and wc/stream/recorder.py, if they exist.
+    # Read the files of wc/replication/checkpoints.py, wc/jobs/repairs.py and wc/stream/recorder.py.
     # `python -m wc` would take ten times as long, while a user waits.
-    read = f"cat .checkpoints.json; echo; cat {job}/samples.jsonl"
-    checkpoints, *rows = connector.run(
+    read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"
+    checkpoints, *lines = connector.run(
         f"cd {folder}/jobs && {{ {read}; }} 2>/dev/null || :",
         user=inventory.worker_user,
         timeout=ANSWER_SECONDS,
     ).stdout.split("\n")
-    # The last line is empty or incomplete.
-    return _HostData(
-        [json.loads(row) for row in rows[:-1]], faults, json.loads(checkpoints or "[]")
-    )
+    rows: list[Row] = []
+    repairs: list[list[Any]] = []
+    for line in lines:
+        with suppress(ValueError):  # a file's last line is empty or incomplete
+            (repairs if line.startswith("[") else rows).append(json.loads(line))
+    return _HostData(rows, faults, json.loads(checkpoints or "[]"), repairs)

@@ -10,6 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import accumulate
+from operator import sub
 from typing import Any
 
 Row = dict[str, Any]
@@ -21,6 +22,8 @@ COUNTERS = ("due", "injected", "committed", "shed", "bytes")
 #: Percentiles of the whole latency, and its parts, which have only the 99th.
 PERCENTILES = {"p50": 50.0, "p90": 90.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 PARTS = ("injection", "queueing", "processing")
+#: A worker's speed is its mean over so many seconds: it may count less than a split a second.
+SPEED_SECONDS = 5.0
 
 
 def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
@@ -88,6 +91,17 @@ class _Host:
         """
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
+    def speeds(self, at: float) -> dict[str, float | None]:
+        """Return each worker's bytes a second while it counted, in the last SPEED_SECONDS."""
+        before, now = (self.latest(time).get("work", {}) for time in (at - SPEED_SECONDS, at))
+        if at - SPEED_SECONDS < self._times[1]:
+            before = self._rows[0].get("work", {})
+        speeds = {}
+        for name in self._rows[-1].get("work", ()):
+            size, took = map(sub, now.get(name, (0, 0)), before.get(name, (0, 0)))
+            speeds[name] = size / took if took > 0 else None
+        return speeds
+
     def latencies(self, after: float, at: float, part: str) -> Iterable[Histogram]:
         rows = self._rows[max(1, self.until(after)) : self.until(at)]
         return (row.get("latency", {}).get(part, {}) for row in rows)
@@ -99,7 +113,8 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
     "second" is the end of that second, counted from the start; the last one is up to half a second
     longer or shorter than the others. "in", "out", "shed" and "bytes" are rates per second, "lag"
     is a number of inputs, "oldest" is in seconds. "redis_HOST" and the columns of memory are bytes;
-    "lacks_HOST" is the number of splits that only other replicas have. None means not measured.
+    "lacks_HOST" is the number of splits that only other replicas have, "speed_HOST/WORKER" the
+    bytes a second of a worker while it counts. None means not measured.
     """
     hosts = {name: _Host(host_rows) for name, host_rows in rows.items() if len(host_rows) > 1}
     if not hosts:
@@ -138,6 +153,11 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
                 **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
                 **_lacks({name: host.applied(at) for name, host in hosts.items()}),
                 **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
+                **{
+                    f"speed_{name}/{worker}": speed
+                    for name, host in hosts.items()
+                    for worker, speed in host.speeds(at).items()
+                },
             }
         )
         after, before = at, total

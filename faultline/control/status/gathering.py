@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict
 from typing import Any
 
+from faultline.control import workers
 from faultline.control.cluster import Answer, Cluster, HostError
-from faultline.control.jobs import job_results
+from faultline.control.formats import short_digest
+from faultline.control.jobs import drift, job_results
 from faultline.control.jobs.job_state import job_state, latest, unanswered
+from faultline.control.status import snapshot
 from faultline.control.status.error_counts import errors
 from faultline.faults.network import reachability
-from faultline.faults.remote import in_force
-from provision.connect.contract import ConnectorError
 from provision.host.layout import program_names
-from provision.host.readiness import unready
-from provision.host.supervisord.processes import processes
-from provision.inventory.model import Host, Inventory
+from provision.inventory.model import Inventory
 
 
 def gather(cluster: Cluster, job: str = "") -> dict[str, Any]:
@@ -39,13 +37,17 @@ def gather(cluster: Cluster, job: str = "") -> dict[str, Any]:
     them; planning: how many files the planning of a job has seen, or null; errors: of calls to each
     replica (control/status/error_counts.py); faults: those in force, [{"id", "fault", "host",
     "target", "seconds_left", "stale", "text"}]; reachability: {from: {to: bool}}, as measured by
-    the workers' user of each host, without the rows of hosts that could not be asked.
+    the workers' user of each host, without the rows of hosts that could not be asked; workers:
+    their parts of the job (control/workers.py). A replica also has "short_digest", and "missing":
+    the splits that only others have, or null. The job has "repairs" (control/jobs/drift.py).
     """
-    return compose(cluster.inventory, cluster.on_all(lambda host: _host(cluster, host, job)))
+    inventory = cluster.inventory
+    answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))
+    return compose(inventory, answers)
 
 
 def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> dict[str, Any]:
-    """Return the status from each host's answer: {"processes", "state", "faults", "reaches"}."""
+    """Return the status from each host's snapshot."""
     hosts: dict[str, Any] = {}
     states: dict[str, Answer] = {}
     faults: list[dict[str, Any]] = []
@@ -75,10 +77,22 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
     replicas = {name: _replica(states[name], newest) for name in states if name in with_redis}
     repairing = {host.name for host in inventory.repairing}
     digests = {replica["digest"] for replica in replicas.values()}
+    job = _job(newest, {name: states[name] for name in states if name in with_redis})
+    for name, replica in replicas.items():
+        replica["short_digest"] = short_digest(replica["digest"])
+        replica["missing"] = job and job["missing"].get(name)
     return {
         "cluster": inventory.cluster.name,
         "hosts": hosts,
-        "job": _job(newest, {name: states[name] for name in states if name in with_redis}),
+        "job": job,
+        "workers": [
+            worker
+            for name, answer in answers.items()
+            if replicas and not isinstance(answer, HostError)
+            for worker in workers.of_snapshot(
+                name, answer, newest, has_ended=not job or job["ended"]
+            )
+        ],
         "replicas": replicas,
         "servers": _servers(states),
         "repair": {n: s["repair"] for n, s in states.items() if n in repairing and s.get("repair")},
@@ -87,6 +101,9 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
             for host in inventory.redis_hosts
             if (kept := states[host.name].get("checkpoints"))
         },
+        # While a job counts, digests differ by the commits between the readings of two hosts.
+        "in_step": bool(job and job["state"] in ("enqueueing", "counting"))
+        and all(replica["missing"] == 0 for replica in replicas.values()),
         "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
         # A host of an earlier version does not say which jobs it cannot read.
         "unreadable": {j: w for s in states.values() for j, w in s.get("unreadable", {}).items()},
@@ -95,26 +112,6 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
         "faults": faults,
         "reachability": reachability.reached_by_host(rows),
     }
-
-
-def _host(cluster: Cluster, host: Host, job: str) -> dict[str, Any]:
-    connector, folder = cluster.connector(host), cluster.inventory.folder(host)
-    running = [asdict(process) for process in processes(connector, folder)]
-    faults = in_force(connector, folder)
-    not_ready = unready(connector, cluster.inventory, host, 0) if running else {}
-    state: Answer = {"job": None}
-    if cluster.inventory.cluster.counting:
-        try:
-            state = cluster.ask(host, "state", "--job", job)
-        except HostError as error:
-            # Still show the host's processes: they tell what is wrong.
-            state = unanswered(error)
-    try:
-        reaches = reachability.row(connector, cluster.inventory, host)
-    except ConnectorError:  # not provisioned, or by an older version: still show the rest
-        reaches = {}
-    answer = {"processes": running, "state": state, "faults": faults, "reaches": reaches}
-    return answer | {"not_ready": not_ready}
 
 
 def _servers(states: dict[str, Answer]) -> list[dict[str, Any]]:
@@ -141,7 +138,8 @@ def _job(name: str, states: dict[str, Answer]) -> dict[str, Any] | None:
     job_status = job_state(name, states)
     if job_status is None:
         return None
-    jobs = [s["job"] for s in states.values() if s["job"] and s["job"]["name"] == name]
+    by_host = {h: s["job"] for h, s in states.items() if s["job"] and s["job"]["name"] == name}
+    jobs = list(by_host.values())
     return {
         "name": name,
         **job_status.figures(),
@@ -152,4 +150,7 @@ def _job(name: str, states: dict[str, Answer]) -> dict[str, Any] | None:
         # Each replica keeps the statistics of its own host's queue.
         "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
         "losses": job_results.losses(jobs),
+        "missing": job_status.missing,
+        "repair": "manual" if job_status.manual_repair else "auto",
+        "repairs": drift.repairs(by_host),
     }

@@ -1,7 +1,8 @@
-"""The status of the cluster on one screen of 80 by 24, for `--watch`.
+"""The status of the cluster on one screen, for a terminal.
 
-It begins with what changes during a job: the job, each replica's part of it, and faults. Of
-processes it names only those that do not run, or were restarted.
+It begins with what changes during a job: the job, the replicas, the workers, and faults. Of
+processes it names only those that do not run, or were restarted. If lines are too many, the longest
+parts give way.
 """
 
 from __future__ import annotations
@@ -9,97 +10,122 @@ from __future__ import annotations
 from typing import Any
 
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
-from faultline.control.formats import format_size
-from faultline.control.status.tables import (
-    published,
-    raft_lines,
-    short_digest,
-    silent_hosts,
-    verdict,
-)
+from faultline.control import workers
+from faultline.control.formats import columns, format_size, short_digest
+from faultline.control.jobs.drift import repair_texts
+from faultline.control.jobs.job_results import events
+from faultline.control.status import tables
+from provision.output import with_program_name
 
-#: Maximum number of reasons to wait, and of faults, on the screen.
-SHOWN_REASONS, SHOWN_FAULTS = 3, 3
-
-
-def render(status: dict[str, Any]) -> RenderableType:
-    job = status["job"]
-    if job:
-        reasons = _first(job["waits_for"], SHOWN_REASONS)
-        status = {**status, "job": {**job, "waits_for": reasons and ["; ".join(reasons)]}}
-    parts: list[RenderableType] = [verdict(status)]
-    if status["replicas"]:
-        parts += [Text(), _replicas(status)]
-    if status["faults"]:
-        parts += [Text(), _faults(status["faults"])]
-    if cut := _cut(status["reachability"]):
-        parts.append(Text(f"measured cut: {cut}", style="red"))
-    parts += silent_hosts(status)
-    parts += raft_lines(status)
-    errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
-    if failed := [f"{host}: {error}" for host, error in errors.items() if error]:
-        line = f"checkpoint failed: {'; '.join(failed)}"
-        parts.append(Text(line, style="red", no_wrap=True, overflow="ellipsis"))
-    parts += [Text(reason, style="red") for reason in status["unreadable"].values()]
-    return Group(*parts, Text(), _processes(status))
+#: Maximum number of reasons to wait on the screen.
+SHOWN_REASONS = 3
+#: Lines of the screen that the typed command and the next prompt take.
+PROMPT_LINES = 2
 
 
-def _first(texts: list[str], maximum: int) -> list[str]:
-    omitted = len(texts) - maximum
-    return texts if omitted <= 0 else [*texts[:maximum], f"and {omitted} more"]
+def render(status: dict[str, Any], height: int = 24) -> RenderableType:
+    sections = (_job, _replicas, _workers, _faults, _troubles, _processes)
+    parts = [lines for section in sections if (lines := section(status))]
+    room, sizes = height - PROMPT_LINES, [len(lines) for lines in parts]
+    while sum(sizes) > room and max(sizes) > 2:
+        sizes[sizes.index(max(sizes))] -= 1
+    gaps, screen = min(3, len(parts) - 1, room - sum(sizes)), []
+    for number, (lines, size) in enumerate(zip(parts, sizes, strict=True)):
+        screen += _first(lines, size) + [Text()] * (number < gaps)
+    for line in screen:
+        line.no_wrap, line.overflow = True, "ellipsis"
+    return Group(*screen)
 
 
-def _table(*columns: str) -> Table:
-    table = Table(box=None, pad_edge=False, header_style="bold")
-    for column in columns:
-        table.add_column(column)
-    return table
+def _line(text: str, style: str = "") -> Text:
+    return Text(with_program_name(text).replace("\n", " "), style)
 
 
-def _replicas(status: dict[str, Any]) -> Table:
-    """Return a row for each host: its share of the splits, and its replica's part of the job."""
-    table = _table("host", "its splits", "dead", "replica has", "digest", "published", "memory")
-    origins = status["job"]["origins"] if status["job"] else {}
-    for name, replica in status["replicas"].items():
-        share = origins.get(name, {"applied": 0, "total": 0, "dead": 0})
-        total = "?" if share["total"] is None else f"{share['total']:,}"
-        row = [name, f"{share['applied']:,}/{total}", f"{share['dead']:,}"]
-        if replica["reachable"]:
-            row += [f"{replica['applied']:,}", short_digest(replica["digest"]), published(replica)]
-            row.append(format_size((replica["redis"] or {}).get("memory", 0)))
-        table.add_row(*row)
-        if reason := replica.get("refuses") or replica["error"]:
-            problem = "refuses" if replica["reachable"] else "no answer"
-            table.add_row("", Text(problem, style="red"), "", Text(reason, style="red"))
-    return table
+def _first(lines: list[Text], size: int) -> list[Text]:
+    if len(lines) <= size:
+        return lines
+    more = f"  and {len(lines) - size + 1} more: fab status --all"
+    return [*lines[: size - 1], _line(more, "dim")]
 
 
-def _faults(faults: list[dict[str, Any]]) -> Table:
-    table = _table("fault on", "target", "what", "ends in")
-    for fault in faults[:SHOWN_FAULTS]:
-        left = "left over" if fault["stale"] else f"{fault['seconds_left']:.0f} s"
-        table.add_row(fault["host"], fault["target"], fault["text"], left)
-    if more := len(faults[SHOWN_FAULTS:]):
-        table.add_row("", "", f"and {more} more")
-    return table
-
-
-def _cut(matrix: dict[str, dict[str, bool]]) -> str:
-    cuts = ((a, b) for a, row in matrix.items() for b, reached in row.items() if not reached)
-    return ", ".join(f"{a} to {b}" for a, b in cuts)
-
-
-def _processes(status: dict[str, Any]) -> Table:
-    table = _table("host", "processes")
-    for name, host in status["hosts"].items():
-        running = [p for p in host["processes"] if p["state"] == "RUNNING"]
-        texts = [f"{len(running)} running"] if host["processes"] else [host["error"] or "none"]
-        texts += [f"{p['name']} {p['state']}" for p in host["processes"] if p not in running]
-        texts += [
-            f"{p['name']} restarted {p['restarts']}x" for p in host["processes"] if p["restarts"]
+def _job(status: dict[str, Any]) -> list[Text]:
+    lines = [tables.headline(status)]
+    if status.get("planning"):
+        lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
+    if job := status["job"]:
+        lines += _first([_line(f"  waits for {why}") for why in job["waits_for"]], SHOWN_REASONS)
+        dead = [f"given up: {dot}: {why['error']}" for dot, why in job["dead"].items()]
+        lines += _first([_line(f"  {text}", "red") for text in dead], 2)
+        past = [
+            "; ".join(repair_texts(job.get("repairs", ()))),
+            events(job["stats"], job["losses"]),
         ]
-        table.add_row(name, ", ".join(texts))
-    return table
+        lines += [_line(f"  {text}") for text in past if text]
+    return lines
+
+
+def _replicas(status: dict[str, Any]) -> list[Text]:
+    rows, styles = [["replica", "splits", "missing", "digest", "memory", ""]], ["bold"]
+    for name, replica in status["replicas"].items():
+        figures, problem = ["?"] * 4, replica["refuses"] or replica["error"]
+        if replica["reachable"]:
+            digest = short_digest(replica["digest"])
+            memory = format_size((replica["redis"] or {}).get("memory", 0))
+            figures = [f"{replica['applied']:,}", tables.missing(replica), digest, memory]
+        kind = "refuses" if replica["reachable"] else "no answer"
+        rows.append([name, *figures, problem and f"{kind}: {problem}"])
+        styles.append("red" if problem else "yellow" if replica.get("missing") else "")
+    lines = list(map(_line, columns(rows, "<>><><"), styles)) if status["replicas"] else []
+    if servers := [f"{server['host']} {server['role']}" for server in status["servers"]]:
+        lines.append(_line(f"servers: {', '.join(servers)}"))
+    return lines + tables.raft_lines(status)
+
+
+def _workers(status: dict[str, Any]) -> list[Text]:
+    found = sorted(status.get("workers", ()), key=lambda worker: not worker["faults"])
+    styles = ["bold", *("yellow" if worker["faults"] else "" for worker in found)]
+    return list(map(_line, workers.lines(found), styles))
+
+
+def _faults(status: dict[str, Any]) -> list[Text]:
+    """Return a line for each fault. A partition, which several hosts have, takes one."""
+    rows: dict[str, tuple[str, list[str]]] = {}
+    for fault in status["faults"]:
+        left = "left over" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
+        target, text = f"{fault['host']} {fault['target']}", fault["text"]
+        if fault["target"] == fault.get("id"):
+            target, text = fault["id"], f"{fault['host']}: {text}"
+        rows.setdefault(fault.get("id", target), (f"{target}, {left}", []))[1].append(text)
+    return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
+
+
+def _troubles(status: dict[str, Any]) -> list[Text]:
+    matrix = status["reachability"].items()
+    cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
+    texts = [f"measured cut: {', '.join(cuts)}"] if cuts else []
+    errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
+    texts += [f"checkpoint failed: {host}: {error}" for host, error in errors.items() if error]
+    texts += status["unreadable"].values()
+    return tables.silent_hosts(status) + [_line(text, "red") for text in texts]
+
+
+def _processes(status: dict[str, Any]) -> list[Text]:
+    """Return a line for each host with something to tell, or one for all."""
+    lines = []
+    for name, host in status["hosts"].items():
+        processes = host["processes"]
+        running = [p for p in processes if p["state"] == "RUNNING"]
+        texts = [f"{p['name']} {p['state']}" for p in processes if p not in running]
+        texts += [f"{p['name']} restarted {p['restarts']}x" for p in processes if p["restarts"]]
+        texts += [f"{p} not ready: {why}" for p, why in host.get("not_ready", {}).items()]
+        if host["error"] or not (processes or host.get("idle")):
+            reason = host["error"] or "no supervisord (run: fab provision)"
+            lines.append(_line(f"{name}: {reason}", "red"))
+        elif not status["replicas"]:
+            texts += [f"{p['name']} runs {p['uptime']}" for p in running]
+            lines.append(_line(f"{name} {host['address']}: {', '.join(texts) or 'has no program'}"))
+        elif texts:
+            lines.append(_line(f"{name}: {len(running)} running, {', '.join(texts)}"))
+    return lines or [_line("all processes run; details: fab status --all", "dim")]

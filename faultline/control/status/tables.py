@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-import hashlib
 from typing import Any
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from faultline.control.formats import format_age, format_checkpoint, format_size, plural
+from faultline.control import workers
+from faultline.control.formats import (
+    format_age,
+    format_checkpoint,
+    format_size,
+    plural,
+    short_digest,
+)
+from faultline.control.jobs.drift import repair_texts
 from faultline.control.jobs.job_results import events
 from faultline.control.status.error_counts import error_lines
 from provision.output import with_program_name
 
 STYLES = {"RUNNING": "green", "STARTING": "yellow", "BACKOFF": "yellow"}
-#: Digits of a digest that are shown: enough to see whether two are equal.
-SHOWN_DIGEST = 8
 
 
 def render(status: dict[str, Any]) -> RenderableType:
@@ -34,6 +39,8 @@ def render(status: dict[str, Any]) -> RenderableType:
         parts.append(_text(f"planning a job: {status['planning']:,} files so far"))
     if status["job"]:
         parts.append(_job(status["job"]))
+        parts += map(_text, repair_texts(status["job"]["repairs"]))
+    parts += map(_text, workers.lines(status["workers"]))
     if status["faults"]:
         parts.append(_faults(status["faults"]))
     if any(not reached for row in status["reachability"].values() for reached in row.values()):
@@ -92,7 +99,9 @@ def _hosts(status: dict[str, Any]) -> Table:
 
 
 def _replicas(status: dict[str, Any]) -> Table:
-    table = _table("replicas", "replica", "redis", "memory", "splits", "digest", "published")
+    table = _table(
+        "replicas", "replica", "redis", "memory", "splits", "missing", "digest", "published"
+    )
     for name, replica in status["replicas"].items():
         redis = replica["redis"] or {}
         if not replica["reachable"]:
@@ -107,6 +116,7 @@ def _replicas(status: dict[str, Any]) -> Table:
             f"{redis.get('version', '?')} {role}".strip(),
             format_size(redis.get("memory", 0)),
             f"{replica['applied']:,}",
+            missing(replica),
             short_digest(replica["digest"]),
             published(replica),
         )
@@ -136,6 +146,10 @@ def _servers(servers: list[dict[str, Any]]) -> Table:
         sentinel = _text("answers") if server["sentinel"] else _text("no answer", style="red")
         table.add_row(server["host"], role, behind, sentinel)
     return table
+
+
+def missing(replica: dict[str, Any]) -> str:
+    return "-" if replica.get("missing") is None else f"{replica['missing']:,}"
 
 
 def published(replica: dict[str, Any]) -> str:
@@ -177,11 +191,6 @@ def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
     return f"{host}: {'; '.join(parts)}"
 
 
-def short_digest(digest: str) -> str:
-    """Return a few digits that differ if two digests differ."""
-    return hashlib.sha256(digest.encode()).hexdigest()[:SHOWN_DIGEST] if digest else "-"
-
-
 def _job(job: dict[str, Any]) -> Table:
     table = Table(title=f"job {job['name']}", title_justify="left")
     for column in ("origin", "splits", "applied", "dead"):
@@ -213,6 +222,18 @@ def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:
 
 
 def verdict(status: dict[str, Any]) -> Text:
+    """Return the headline, with the job's incidents and pending steps."""
+    text = headline(status)
+    if job := status["job"]:
+        if incidents := events(job["stats"], job["losses"]):
+            text.append(f"; {incidents}")
+        for reason in job["waits_for"]:
+            text.append(with_program_name(f"\n  waits for {reason}"))
+    return text
+
+
+def headline(status: dict[str, Any]) -> Text:
+    """Sum up the job and its replicas, or the user's own programs, in one line."""
     if not status["replicas"]:
         return _readiness(status["hosts"])
     job = status["job"]
@@ -222,19 +243,16 @@ def verdict(status: dict[str, Any]) -> Text:
     if job is None and silent:
         return _text(f"no job on the hosts that answer; no answer from {', '.join(silent)}")
     if job is None:
-        return _text("no job yet: fab start-job --input '/path/*.txt'")
-    total = "? splits" if job["total"] is None else plural(job["total"], "split")
-    text = _text(f"{job['name']}: {job['state']}, {job['applied']:,} of {total} applied, ")
-    if status["converged"]:
-        text.append("replicas converged", style="green")
-    else:
-        differ = f"no answer from {', '.join(silent)}" if silent else "replicas differ"
-        text.append(differ, style="yellow")
-    if incidents := events(job["stats"], job["losses"]):
-        text.append(f"; {incidents}")
-    for reason in job["waits_for"]:
-        text.append(f"\n  waits for {reason}")
-    return text
+        return _text("no job yet: fab start-job")
+    splits = plural(job["applied"], "split")
+    if job["total"] is not None:
+        splits = f"{job['applied']:,} of {plural(job['total'], 'split')}"
+    text = _text(f"{job['name']}: {job.get('headline', job['state'])}, {splits} applied, ")
+    if status.get("in_step") or status["converged"]:
+        word = "in step" if status.get("in_step") else "converged"
+        return text.append(f"replicas {word}", style="green")
+    differ = f"no answer from {', '.join(silent)}" if silent else "replicas differ"
+    return text.append(differ, style="yellow")
 
 
 def _readiness(hosts: dict[str, Any]) -> Text:

@@ -8,6 +8,7 @@ from typing import Any
 
 from faultline.control.cluster import Answer
 from faultline.control.formats import format_duration, plural
+from faultline.control.jobs import drift
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.jobs.job_results import dead_lines, events, losses, uncounted_lines
 from faultline.control.runs import recovery
@@ -114,4 +115,5 @@ def lines(name: str, result: Mapping[str, Any], progress: Progress) -> list[str]
         rows.append(f"without the files that {hosts} sent: no answer with their measurements")
     if incidents := events(result["stats"], result["losses"]):
         rows.append(incidents)
+    rows += drift.repair_texts(drift.repairs(progress.outcomes))
     return rows + dead_lines(progress) + [recovery.line(fault) for fault in result["recoveries"]]

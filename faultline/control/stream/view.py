@@ -15,6 +15,7 @@ from typing import Any, TextIO
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.jobs.job_progress import Progress
+from faultline.control.progress_bar import repair_notice
 from faultline.control.runs.seconds import PERCENTILES, merged, percentile
 from faultline.faults.remote import in_force
 
@@ -31,13 +32,13 @@ class StreamView:
 
     def __init__(self, spec: Answer) -> None:
         self._stream = spec["stream"]
-        self._name = spec["name"]
+        self._name, self._notice = spec["name"], ""
         self._samples: dict[str, list[dict[str, Any]]] = {}
         self.faults: list[dict[str, Any]] = []
 
     def update(self, progress: Progress) -> bool:
         """Take over new samples. Returns True if there were any."""
-        has_new_samples = False
+        has_new_samples, self._notice = False, repair_notice(progress)
         for host, origin in progress.origins.items():
             sample, samples = origin.get("sample"), self._samples.setdefault(host, [])
             if sample and (not samples or samples[-1]["at"] < sample["at"]):
@@ -95,6 +96,7 @@ class StreamView:
         parts.append(f"{now['lag']:,} in flight")
         parts += [f"{name} {in_ms(now[name])}" for name in ("p50", "p99", "max")]
         parts += [f"waits: {now['waits']}"] if now["waits"] else []
+        parts += filter(None, [self._notice])
         return f"{self._progress()}: {', '.join(parts)}"
 
     def lines(self) -> list[str]:
@@ -113,6 +115,7 @@ class StreamView:
         ]
         if now["waits"]:
             rows.append(f"waits     {now['waits']}")
+        rows += filter(None, [self._notice])
         for fault in self.faults[:SHOWN_FAULTS]:
             target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
             left = f"{fault['seconds_left']:.0f} s left"

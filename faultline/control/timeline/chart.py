@@ -41,6 +41,7 @@ PANELS = (
         "inputs per second",
         (Line("in", "in", BLUE), Line("out", "out", GREEN), Line("shed", "shed", RED)),
     ),
+    Panel("workers alive", (Line("workers", "all hosts", BLACK),)),
     Panel("MB per second", (Line("bytes", "out", GREEN, 1e6),)),
     Panel(
         "operations per second",
@@ -67,7 +68,6 @@ PANELS = (
         ),
         logarithmic=True,
     ),
-    Panel("workers alive", (Line("workers", "all hosts", BLACK),)),
     Panel(
         "process memory, MB",
         (
@@ -84,8 +84,10 @@ def panels(timeline: Timeline) -> list[Panel]:
     columns = timeline.columns
     with_data = []
     for panel in (
-        *PANELS,
+        PANELS[0],
+        _by_host("speed of each worker while counting, MB/s", columns, "speed_", 1e6),
         _by_host("splits missing on each replica", columns, "lacks_"),
+        *PANELS[1:],
         _by_host("Redis memory, MB", columns, "redis_", 1e6),
     ):
         kept = tuple(line for line in panel.lines if any(columns.get(line.column, ())))
@@ -119,6 +121,9 @@ MARKS = {
     "worker-back": Mark("worker started", GREEN, "^", "triangle-up"),
     "redis-back": Mark("Redis started", BLUE, "D", "diamond"),
     "takeover": Mark("takeover", ORANGE, "o", "circle"),
+    "adoption": Mark("adoption", BLUE, "s", "square"),
+    "repair": Mark("repair", GREEN, ".", "circle-open"),
+    "read-repair": Mark("read-repair", GREEN, "*", "star"),
     "alike": Mark("replicas alike", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }

@@ -16,6 +16,8 @@ from faultline.control.timeline.reading import Timeline
 WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.55, 1.3
 #: Approximate width of a character of an event's text, as a part of the axis.
 CHARACTER = 1 / 215
+#: A legend of more lines would leave no room for the panels. The page has all.
+LEGEND_LINES = 18
 STYLE: Any = {
     "font.size": 11,
     "axes.spines.top": False,
@@ -61,7 +63,7 @@ def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
                 lanes.first[event["host"]],
                 mark.matplotlib,
                 color=mark.colour,
-                markersize=8,
+                markersize=14 if mark.matplotlib == "*" else 8,
                 clip_on=False,
             )
     for lane in list(lanes.first.values())[1:]:
@@ -93,4 +95,11 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
         axes.set_ylim(0, 1.05 * axes.get_ylim()[1])
     axes.yaxis.set_major_formatter(lambda value, _: f"{value:,.10g}")
     axes.set_title(panel.title, loc="left", fontsize=11)
-    axes.legend(loc="center left", bbox_to_anchor=(1, 0.5), frameon=False)
+    if len(panel.lines) <= LEGEND_LINES:
+        axes.legend(
+            loc="center left",
+            bbox_to_anchor=(1, 0.5),
+            frameon=False,
+            labelspacing=0.15,
+            ncols=1 + (len(panel.lines) - 1) // 6,
+        )

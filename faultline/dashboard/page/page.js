@@ -34,6 +34,16 @@ function note(text) {
 async function run(command, pressed) {
   pressed.disabled = true;
   note(`${program} ${command}`);
+  // The latest answer stands beside its button; all are kept under Commands.
+  document.querySelector("output")?.remove();
+  const beside = make("output", "running");
+  pressed.after(beside);
+  const tell = (text, hasFailed) => {
+    beside.textContent = text;
+    beside.className = hasFailed ? "bad" : "";
+    beside.scrollTop = beside.scrollHeight;
+    note(text);
+  };
   try {
     const answer = await fetch("run", {
       method: "POST",
@@ -42,9 +52,9 @@ async function run(command, pressed) {
     });
     if (answer.status === 403) throw new Error(await answer.text());
     const {code, text} = await answer.json();
-    note(`${text.trim()}${code ? ` (exit code ${code})` : ""}`);
+    tell(`${text.trim()}${code ? ` (exit code ${code})` : ""}`, code);
   } catch (error) {
-    note(`not run: ${error.message}`);
+    tell(`not run: ${error.message}`, true);
   }
   pressed.disabled = false;
 }
@@ -57,7 +67,7 @@ document.addEventListener("click", (event) => {
 element("start").addEventListener("submit", (event) => {
   event.preventDefault();
   const pattern = new FormData(event.target).get("input").replaceAll("'", "'\\''");
-  run(`start-job --input '${pattern}' --no-wait`, event.submitter);
+  run(`start-job ${pattern && `--input '${pattern}' `}--no-wait`, event.submitter);
 });
 
 function showHelp(status) {
@@ -68,11 +78,42 @@ function showHelp(status) {
 }
 
 function showJob(job) {
-  if (!job) return;
-  const total = job.total ?? "?";
-  const waits = job.waits_for.length ? `, waits for ${job.waits_for.join("; ")}` : "";
-  element("job").textContent = `${job.name}: ${job.state}, ${job.applied}/${total} splits${waits}`;
-  element("progress").value = job.total ? job.applied / job.total : 0;
+  const line = element("job");
+  const total = job?.total == null ? "" : `/${job.total}`;
+  const waits = job?.needs_repair ? "; needs read-repair" : "";
+  line.textContent =
+    job ? `${job.name}: ${job.headline}, ${job.applied}${total} splits${waits}` : "no job yet";
+  line.title = (job?.waits_for ?? []).map((reason) => `waits for ${reason}`).join("\n");
+  if (job && !total) element("progress").removeAttribute("value");
+  else element("progress").value = job?.total ? job.applied / job.total : 0;
+}
+
+function tableRow(cell, contents, kind = "") {
+  const row = make("tr", "", kind);
+  for (const content of contents) row.appendChild(make(cell)).append(content);
+  return row;
+}
+
+function showWords(top) {
+  const rows = (top?.words ?? []).map(
+    ([word, count]) => tableRow("td", [count.toLocaleString("en"), word.slice(0, 60)]));
+  if (rows.length) rows.unshift(make("caption", `most frequent words, on ${top.host}`));
+  element("top").replaceChildren(...rows);
+}
+
+function showWorkers(status) {
+  const figure = (value, unit, per = 1, digits = 0) =>
+    value === null ? "-" : `${(value / per).toFixed(digits)} ${unit}`;
+  const rows = status.workers.map((one) => {
+    const name = `${one.host} ${one.name}`;
+    return tableRow("td", [
+      name, one.splits ?? "?", figure(one.speed, "MB/s", 1e6, 1), figure(one.cpu, "%"),
+      figure(one.memory, "MB", 1e6), one.faults.join("; "), lane(name, status),
+    ], one.faults.length ? "bad" : "");
+  });
+  const titles = ["worker", "splits", "counts at", "CPU", "memory", "fault"];
+  const heading = tableRow("th", [...titles, `counting, in the last ${LANE_SECONDS} s`]);
+  element("workers").replaceChildren(heading, ...rows);
 }
 
 function showLinks(status) {
@@ -166,10 +207,10 @@ function showHost(name, status) {
   const [host, replica] = [status.hosts[name], status.replicas[name]];
   const about = card.querySelector(".replica");
   if (replica) {
-    const digest = replica.digest.replace(/[^0-9a-f]/g, "").slice(-6) || "-";
+    const missing = replica.missing ? `, ${replica.missing} missing` : "";
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
     about.textContent = replica.reachable
-      ? `replica: ${replica.applied} splits, digest ${digest}${memory}`
+      ? `replica: ${replica.applied} splits${missing}, digest ${replica.short_digest}${memory}`
       : `replica: no answer (${replica.error})`;
     about.className = `replica ${replica.reachable ? "" : "bad"}`;
   }
@@ -184,43 +225,18 @@ function showHost(name, status) {
   }
 }
 
-function draw(id, series) {
-  const colors = getComputedStyle(document.documentElement);
-  const color = (name) => colors.getPropertyValue(name);
-  Plotly.react(id, series.map((one) => ({mode: "lines", ...one})), {
-    margin: {l: 40, r: 8, t: 28, b: 36},
-    showlegend: series.length > 1,
-    paper_bgcolor: "transparent",
-    plot_bgcolor: "transparent",
-    font: {color: color("--text")},
-    xaxis: {gridcolor: color("--line")},
-    yaxis: {gridcolor: color("--line"), rangemode: "tozero"},
-    legend: {orientation: "h", y: 1, yanchor: "bottom"},
-  }, {displayModeBar: false, responsive: true});
-}
-
-function showCharts() {
-  if (!window.Plotly) return; // it has megabytes, and loads while the rest of the page works
-  const x = points.map((one) => new Date(one.at * 1000));
-  const names = [...new Set(points.flatMap((one) => Object.keys(one.applied)))].sort();
-  draw("applied", names.map(
-    (name) => ({name, x, y: points.map((one) => one.applied[name] ?? null)})));
-  draw("rate", [{name: "rate", x, y: points.map((one) => one.rate)}]);
-  draw("latency", ["p50", "p99"].map(
-    (name) => ({name, x, y: points.map((one) => one[name])})));
-}
-
 // A cluster without replicas has only the user's own programs.
 function counts(status) {
   return Object.keys(status.replicas).length > 0;
 }
 
 function showState(status) {
-  const same = status.converged ? "all replicas hold the same" : "the replicas differ";
+  const equal = status.converged ? "all replicas hold the same" : "the replicas differ";
+  const same = status.in_step ? "the replicas are in step" : equal;
   const paused = status.faults.some((fault) => fault.fault.startsWith("pause"));
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
-  const good = counts(status) ? status.converged : runs;
+  const good = counts(status) ? status.converged || status.in_step : runs;
   const own = runs ? "all programs run" : "some programs do not run";
   element("state").textContent = counts(status) ? same : own;
   element("state").className = good ? "good" : "bad";
@@ -232,12 +248,14 @@ function show(status) {
   showState(status);
   showHelp(status);
   showJob(status.job);
+  showWords(status.top);
+  showWorkers(status);
   showLinks(status);
   showFaults(status.faults);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();
-  if (counts(status)) showCharts();
+  if (counts(status)) showCharts(points, status);
   element("log").textContent = status.log.toReversed().join("\n");
 }
 

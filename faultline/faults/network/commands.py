@@ -14,7 +14,7 @@ from itertools import product
 from typing import Any
 
 from faultline.faults import options, remote
-from faultline.faults.actions import end_on
+from faultline.faults.actions import end_on, may_count
 from faultline.faults.console import Console, NoEffectError
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.names import BREAKS
@@ -64,6 +64,8 @@ def partition(
             return console.finish()
         if spec.dead and not unmeasured:
             _measure(hosts, spec, console, begun + duration)
+        if spec.dead and not as_json and len(inventory.replicas) > 1 and may_count(hosts):
+            console.print("a job is running; see what each replica misses: fab status --watch")
     console.print(f"ends by itself; sooner with: fab heal, or fab heal --only {name}")
     return console.finish()
 
@@ -130,7 +132,15 @@ def _measure(hosts: Hosts, spec: PartitionSpec, console: Console, until: float) 
             console.fail(a, NoEffectError(f"still reaches {name}: the cut has no effect"))
 
 
-def heal(inventory_path: Typed, *, only: Typed, as_json: bool, all: bool = False) -> int:
+def heal(
+    inventory_path: Typed,
+    *,
+    only: Typed,
+    as_json: bool,
+    all: bool = False,
+    then: Callable[[Inventory, Console], None] | None = None,
+) -> int:
+    """End faults, and prove the links. ``then`` may say more once all hosts reach each other."""
     inventory = open_inventory(inventory_path)
     ids = only.split(",") if only is not None else []
     for name in ids:
@@ -150,7 +160,8 @@ def heal(inventory_path: Typed, *, only: Typed, as_json: bool, all: bool = False
             silent = {error["target"] for error in console.answer.get("errors", ())}
             where = f" on the hosts that answer (not {', '.join(silent)})" if silent else ""
             kind = "fault" if all else "partition"
-            console.print(f"{only or f'no {kind}'} is in force{where}: nothing to end")
+            subject = f"{only} is not" if only else f"no {kind} is"
+            console.print(f"{subject} in force{where}: nothing to end")
         if ids and not any(name.startswith(f"{KIND}-") for name in ids):
             return console.finish()  # these faults cut no links
         cut = {port for fault in ended for port in ports_of(fault["text"])}
@@ -161,9 +172,9 @@ def heal(inventory_path: Typed, *, only: Typed, as_json: bool, all: bool = False
     for name, error in failed.items():
         console.fail(name, error)
     console.answer["reachability"] = reachability.reached_by_host(rows)
+    missing = reachability.missing(rows)
     for line in reachability.matrix_lines(rows):
         console.print(line)
-    missing = reachability.missing(rows)
     for text in missing:
         where, _, reason = text.partition(" ")
         console.fail(where, NoEffectError(reason))
@@ -172,6 +183,8 @@ def heal(inventory_path: Typed, *, only: Typed, as_json: bool, all: bool = False
         console.print(f"still in force: {', '.join(left)}")
     if console.answer["reachable"]:
         console.print("every host reaches every other")
+        if then:
+            then(inventory, console)
     return console.finish()
 
 

@@ -24,7 +24,7 @@ IMPORT_ALL = """
 import importlib, pkgutil, sys
 for package in map(importlib.import_module, sys.argv[1:]):
     for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
-        if not module.name.endswith(("__main__", "observer")):  # hosts run that
+        if not module.name.endswith(("__main__", "host_snapshot")):  # hosts run that
             importlib.import_module(module.name)
 """
 

@@ -13,6 +13,7 @@ driver, which may load them, does so and repeats the call.
 from __future__ import annotations
 
 import re
+import socket
 import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
@@ -42,6 +43,8 @@ Pools = Callable[[float], redis.ConnectionPool]
 
 CONNECT_SECONDS = 1.0
 ANSWER_SECONDS = 4.0
+#: Seconds after which the kernel probes an idle connection, so that no router forgets it.
+IDLE_SECONDS = 30
 #: Time-out for answers to the periodic ``check``.
 WATCH_ANSWER_SECONDS = 2.0
 #: Seconds between two tests whether the replica takes writes again.
@@ -75,6 +78,11 @@ def server(address: ReplicaAddress, user: str, password: str) -> Replica:
 
     def pool(seconds: float) -> redis.ConnectionPool:
         connection_options = options(user, password, seconds)
+        # The kernel would go on sending a call that has timed out, and deliver it minutes later.
+        connection_options["socket_keepalive_options"] = {
+            socket.TCP_USER_TIMEOUT: round(1000 * seconds),
+            socket.TCP_KEEPIDLE: IDLE_SECONDS,
+        }
         return redis.ConnectionPool(
             host=address.host, port=address.port, command_packer=Packer(), **connection_options
         )

@@ -1,0 +1,65 @@
+"use strict";
+// The charts, and the workers' lanes. Times are seconds since the epoch.
+
+const LANE_SECONDS = 15;
+const date = (seconds) => new Date(seconds * 1000);
+
+// Return a worker's lane: its faults as bands, and a bar for each batch that it counted.
+function lane(name, status) {
+  const made = make("div", "", "lane");
+  const bar = (from, to, title) => {
+    const span = made.appendChild(make("span"));
+    span.style.right = `${(100 * (status.at - to)) / LANE_SECONDS}%`;
+    span.style.width = `${(100 * (to - from)) / LANE_SECONDS}%`;
+    span.title = title;
+    return span;
+  };
+  for (const band of status.bands.filter((one) => `${one.host} ${one.target}` === name)) {
+    const opacity = band.began === band.ended ? "ff" : "44";
+    bar(band.began, band.ended ?? status.at, band.text).style.background = band.colour + opacity;
+  }
+  for (const [from, to, splits] of status.lanes[name] ?? []) {
+    bar(from, to, `splits: ${splits}, in ${Math.round(1000 * (to - from))} ms`).className = "batch";
+  }
+  return made;
+}
+
+function draw(id, series, shapes) {
+  const colors = getComputedStyle(document.documentElement);
+  const color = (name) => colors.getPropertyValue(name);
+  Plotly.react(id, series.map((one) => ({mode: "lines", ...one})), {
+    margin: {l: 40, r: 8, t: 28, b: 36},
+    showlegend: series.length > 1,
+    paper_bgcolor: "transparent",
+    plot_bgcolor: "transparent",
+    font: {color: color("--text")},
+    xaxis: {gridcolor: color("--line"), type: "date", nticks: 5},
+    yaxis: {gridcolor: color("--line"), rangemode: "nonnegative", autorangeoptions: {include: 0}},
+    legend: {orientation: "h", y: 1, yanchor: "bottom"},
+    shapes,
+  }, {displayModeBar: false, responsive: true});
+}
+
+function showCharts(allPoints, status) {
+  if (!window.Plotly) return; // it has megabytes, and loads while the rest of the page works
+  const points = allPoints.filter((one) => one.job === status.figures.job);
+  const x = points.map((one) => date(one.at));
+  const bands = status.bands.filter((band) => (band.ended ?? status.at) >= points[0].at);
+  const shapes = bands.map((band) => ({
+    x0: date(Math.max(band.began, points[0].at)),
+    x1: date(band.ended ?? status.at),
+    yref: "paper", y0: 0, y1: 1, layer: "below",
+    fillcolor: `${band.colour}2a`,
+    line: {color: band.colour, width: band.began === band.ended ? 1.5 : 0},
+    label: {
+      text: band.fault,
+      textposition: band.fault === "partition" ? "middle left" : "top left",
+      font: {size: 10},
+    },
+  }));
+  const line = (name, value) => ({name, x, y: points.map((one) => value(one) ?? null)});
+  const replicas = Object.keys(status.replicas);
+  draw("missing", replicas.map((name) => line(name, (one) => one.missing[name])), shapes);
+  draw("rate", [line("rate", (one) => one.rate)], shapes);
+  draw("latency", ["p50", "p99"].map((name) => line(name, (one) => one[name])), shapes);
+}

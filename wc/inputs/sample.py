@@ -1,0 +1,35 @@
+"""The sample text: the language reference that comes with every Python, for its help().
+
+Each file repeats some chapters, until counting it takes a few hundredths of a second: long enough
+for a CPU limit to show.
+"""
+
+from __future__ import annotations
+
+import fcntl
+from pathlib import Path
+
+from wc.core import atomic_file
+from wc.counts import kernel
+from wc.inputs.expand import InputError
+
+#: Approximate bytes of a file. Plain Python counts at a tenth of the speed.
+FILE_BYTES = 600_000 if kernel.KERNEL == "python" else 6_000_000
+#: A file has every so many chapters.
+STEP = 8
+
+
+def write(folder: Path, files: int) -> None:
+    """Write the files that are missing. Others stay, as jobs know them. Raises InputError."""
+    try:
+        from pydoc_data.topics import topics  # noqa: PLC0415 - half a megabyte
+
+        folder.mkdir(exist_ok=True)
+        with (folder / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            for number in range(files):
+                if not (path := folder / f"{number}.txt").exists():
+                    text = "\n".join([*list(topics.values())[number % STEP :: STEP], ""]).encode()
+                    atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
+    except (ImportError, OSError) as error:
+        raise InputError(f"no sample text ({error}): name files, --input '/path/*.txt'") from None

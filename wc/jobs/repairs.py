@@ -1,0 +1,40 @@
+"""A host's record of who copied or adopted a job's splits, and when. It informs people alone."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from wc.core import json_lines
+
+#: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
+NAME = "repairs.jsonl"
+
+
+def note_copied(folder: Path, process: str, splits: Mapping[str, int]) -> None:
+    """Record how many splits a process has copied to each replica."""
+    for replica, number in splits.items():
+        if number:
+            _note(folder, process, "copied", replica, number)
+
+
+def note_adopted(folder: Path, origin: str) -> None:
+    _note(folder, "driver", "adopted", origin, 0)
+
+
+def _note(folder: Path, *row: str | int) -> None:
+    with suppress(OSError):  # the host has no folder of the job, or a full disk
+        json_lines.append(folder / NAME, [(time.time(), *row)], durable=False)
+
+
+def totals(folder: Path) -> list[dict[str, Any]]:
+    """Return {"process", "action", "replica", "splits"}, one for all rows of each kind."""
+    splits: Counter[tuple[str, ...]] = Counter()
+    for _, *kind, number in json_lines.read(folder / NAME):
+        splits[tuple(kind)] += number
+    keys = ("process", "action", "replica", "splits")
+    return [dict(zip(keys, (*kind, number), strict=True)) for kind, number in splits.items()]

@@ -1,0 +1,98 @@
+"""The replicas of one job side by side: splits, the count of one frequent word, and the digest."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from contextlib import suppress
+from typing import Any
+
+from wc.backends.api import Unavailable
+from wc.backends.redis.result_store import ResultStore
+from wc.backends.replica_set import ReplicaSet
+from wc.counts import kernel
+from wc.counts.delta import DeltaError
+from wc.crdt.status import JobStatus
+from wc.jobs.spec import JobSpec
+from wc.replication.merged_view import WordsView
+
+#: A word is not looked up in more bytes than these: a repair's cost should follow the difference.
+MOST_BYTES = 32 << 20
+#: Seconds to wait for a moment without a commit under way, and between two looks.
+QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
+
+
+def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
+    """Return the statuses of the replicas that answer. A commit reaches them one after the other,
+    so replicas of a running job that differ are asked again for a while."""
+    deadline = time.monotonic() + QUIET_SECONDS
+    while True:
+        found = replicas.ask_all(lambda replica: replica.job(spec.name).status(spec.origins))
+        is_equal = len({status.digest for status in found.values()}) <= 1
+        if is_equal or any(s.settled for s in found.values()) or time.monotonic() > deadline:
+            return found
+        time.sleep(POLL_SECONDS)
+
+
+class SideBySide:
+    """Reads a job's replicas, each time with the same word."""
+
+    def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
+        self._replicas, self._spec = replicas, spec
+        self._word: str | None = None
+        self._views = defaultdict[str, WordsView](
+            lambda: WordsView(spec.origins, [self._word or ""])
+        )
+
+    def read(self, *, until_equal: bool = False) -> dict[str, dict[str, Any]]:
+        """Return {replica that answers: {"splits", "word", "count", "digest"}}; count may be None.
+
+        It reads again for a while if a commit came between, or ``until_equal``.
+        """
+        deadline, statuses = time.monotonic() + QUIET_SECONDS, self._statuses()
+        while True:
+            counts = {name: self._count(name, status) for name, status in statuses.items()}
+            digests = {name: status.digest for name, status in statuses.items()}
+            later = self._statuses()
+            is_steady = digests == {name: status.digest for name, status in later.items()}
+            is_wanted = not until_equal or len(set(digests.values())) <= 1
+            if (is_steady and is_wanted) or time.monotonic() > deadline:
+                break
+            statuses = later
+        return {
+            name: {
+                "splits": sum(origin.live_applied for origin in status.origins.values()),
+                "word": self._word,
+                "count": counts[name],
+                "digest": status.digest,
+            }
+            for name, status in statuses.items()
+        }
+
+    def _statuses(self) -> dict[str, JobStatus]:
+        return self._replicas.ask_all(lambda r: r.job(self._spec.name).status(self._spec.origins))
+
+    def _count(self, replica: str, status: JobStatus) -> int | None:
+        store = self._replicas.by_name[replica].job(self._spec.name)
+        if not status.applied:
+            return 0
+        with suppress(Unavailable, DeltaError):
+            self._word = self._word or self._frequent_word(store)
+            if self._word is None or status.lost:
+                return None
+            if status.published == status.digest or not self._spec.has_deltas:
+                return store.published_counts([self._word])[1][0]
+            if sum(store.delta_bytes(self._spec.origins).values()) <= MOST_BYTES:
+                self._views[replica].refresh(store)
+                return self._views[replica].tally.get(self._word)
+        return None
+
+    def _frequent_word(self, store: ResultStore) -> str | None:
+        """Return the first published word, or else the most frequent of an origin's first split."""
+        top, tally = store.published_top(1), kernel.new_tally()
+        for origin in self._spec.origins:
+            if not top and store.base_bytes(origin) <= MOST_BYTES:
+                first = store.base(origin)[1] or store.deltas(origin, [1])[0]
+                tally.add(*filter(None, [first]))
+                top = tally.top(1)
+        return top[0][0] if top else None
