@@ -30,7 +30,7 @@ from wc.cli import fork_client
 from wc.core.versions import controller_mismatch
 
 #: Least time between two readings of a running job, and the age of the oldest fault that is told.
-BETWEEN_SECONDS, PAST_SECONDS = 0.3, 300
+BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
 LOG_LINES, LOG_BYTES = 20, 1 << 16
 #: Texts of supervisord's log lines from which restarts are counted, and lines to keep.
 MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
@@ -63,13 +63,15 @@ class Observer:
 
     def snapshot(self) -> dict[str, Any]:
         request, processes, state = self._request, self._processes(), self._state()
-        again_at = time.monotonic() + BETWEEN_SECONDS
+        again_at = time.time() + BETWEEN_SECONDS
         with self._as_worker():
             reaches = probe(request.targets, request.probe_seconds)
         if (earlier := state["job"]) and not earlier["published"]:
             # Hosts are not read at the same moment. A split is missing on a replica only if its
             # later reading lacks what the earlier one of another has.
-            time.sleep(max(0.0, again_at - time.monotonic()))
+            again_at = max(again_at, time.time())
+            again_at += -again_at % BETWEEN_SECONDS  # mostly the same moment on all hosts
+            time.sleep(max(0.0, again_at - time.time()))
             processes, state = self._processes(), self._state()
             if state["job"] and state["job"]["name"] == earlier["name"]:
                 state["job"]["earlier_dots"] = earlier.get("dots", {})

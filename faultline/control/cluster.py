@@ -154,7 +154,7 @@ def failure_reason(stderr: str, exit_code: int) -> str:
     if no_program or "unknown user" in text or ("user" in text and "does not exist" in text):
         return "is not provisioned (run: fab provision)"
     if exit_code == 2 and text.startswith("usage: python -m wc"):
-        problem = text.splitlines()[-1].partition("error: ")[2]
+        problem = text.splitlines()[-1].partition("error: ")[2].partition(" (choose from")[0]
         return f"its version is not that of this controller ({problem}): run `fab provision`"
     if text.startswith("Traceback"):
         return text.splitlines()[-1]

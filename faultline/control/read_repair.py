@@ -118,6 +118,7 @@ def repair_lines(answer: Answer, *, check: bool) -> list[str]:
         did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
     took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
     compared = f"compared {plural(answer['compared'], 'split')}, {answer['missing']:,} missing"
+    compared += " within sides" * (len(answer.get("sides", ())) > 1)
     lines += [f"{jobs}: {compared}, {did}, in {took}", *unreachable_lines(answer, "repair")]
     # A host of an earlier version does not say the following.
     lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())

@@ -28,7 +28,7 @@ class Status(Collector):
         yield from _figures(status["figures"])
 
 
-def _gauge(name: str, text: str, labels: list[str], rows: dict[tuple[str, ...], float]) -> Metric:
+def _gauge(name: str, text: str, labels: list[str], rows: dict[Any, float]) -> Metric:
     gauge = GaugeMetricFamily(name, text, labels=labels)
     for values, number in rows.items():
         gauge.add_metric(values, number)
@@ -97,12 +97,14 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
         ["host"],
         {(name,): replica["applied"] for name, replica in replicas.items()},
     )
-    yield _gauge(
-        "faultline_replica_missing_splits",
-        "Splits of the latest job that only other replicas have.",
-        ["host"],
-        {(n,): r["missing"] for n, r in replicas.items() if r.get("missing") is not None},
-    )
+    missing = {(n,): r["missing"] for n, r in replicas.items() if r.get("missing") is not None}
+    if missing:
+        yield _gauge(
+            "faultline_replica_missing_splits",
+            "Splits of the latest job that only other replicas have.",
+            ["host"],
+            missing,
+        )
     yield _gauge(
         "faultline_replicas_converged",
         "Whether all replicas answer and hold the same.",

@@ -34,6 +34,8 @@ def test_a_list_that_would_mean_something_else_is_refused(tmp_path: Path) -> Non
         cluster.destroy(limit=[], yes=True)
     with pytest.raises(faultline.Error, match="isolate is an empty list"):
         cluster.partition(isolate=iter(()))
+    with pytest.raises(faultline.Error, match="input is an empty list"):
+        cluster.start_job(input=[])
     with pytest.raises(faultline.Error, match="host takes one value, not 2"):
         cluster.kill(host=["h1", "h2"])
     with pytest.raises(faultline.Error, match="--limit is given twice"):

@@ -112,3 +112,26 @@ def test_fab_itself_and_a_script() -> None:
         error = json.loads(done.stdout)["error"]
         assert error["kind"] == "usage"
         assert "--limt" in error["message"]
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("", "fab read-repair"),
+        ("help", "Faults: kill pause"),
+        ("help slow", "--cpu=PERCENT"),
+        ("help partition", "--for=DURATION"),
+        ("slow-worker 50", "such as --cpu 50;"),
+        ("partition h2", "such as --isolate h2;"),
+        ("start-job /etc/hosts", "such as --input /etc/hosts;"),
+        ("count the", "such as --words the;"),
+    ],
+)
+def test_a_newcomer_is_helped(line: str, shown: str, capfd: pytest.CaptureFixture[str]) -> None:
+    program = Program(executor_class=Executor, config_class=Config)
+    with pytest.raises(SystemExit):
+        program.run(["fab", "--search-root", str(CHECKOUT), *line.split()])
+    printed = "".join(capfd.readouterr())
+    assert shown in printed
+    assert "STRING" not in printed
+    assert " " in line or len(printed.splitlines()) <= 22

@@ -18,9 +18,10 @@ STATUS = {
     "reachability": {"h1": {"h1": True, "h2": False}},
     "faults": [{"host": "h1", "target": "worker-0", "fault": "slow-worker", "seconds_left": 7.5}],
     "replicas": {
-        "h1": {"reachable": True, "applied": 3, "redis": {"memory": 1000}},
+        "h1": {"reachable": True, "applied": 3, "missing": 4, "redis": {"memory": 1000}},
         "h2": {"reachable": False, "applied": 0, "redis": None},
     },
+    "workers": [{"host": "h1", "name": "w", "splits": 2, "speed": 9.0, "cpu": 50, "memory": 7}],
     "converged": False,
     "job": {"name": "books", "applied": 3, "dead": {}, "total": None},
     "figures": {"p50": 2.0, "p99": None},
@@ -34,6 +35,8 @@ def test_what_is_told() -> None:
         'faultline_process_restarts_total{host="h1",process="redis"} 2.0',
         'faultline_link_up{source="h1",target="h2"} 0.0',
         'faultline_fault_remaining_seconds{fault="slow-worker",host="h1",target="worker-0"} 7.5',
+        'faultline_replica_missing_splits{host="h1"} 4.0',
+        'faultline_worker_cpu_ratio{host="h1",worker="w"} 0.5',
         'redis_memory_used_bytes{host="h1"} 1000.0',
         'faultline_latency_seconds{percentile="50"} 0.002',
     ):

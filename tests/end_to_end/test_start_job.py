@@ -68,7 +68,9 @@ REFUSED = {
     "top": (["--input", "{folder}/open.txt", "--top", "-1"], "--top '-1': allowed is all, or"),
     "a path for a name": (["--input", "{folder}/open.txt", "--name", "../x"], "job name '../x'"),
     "a long name": (["--input", "{folder}/open.txt", "--name", "x" * 65], "use 1 to 64 letters"),
-    "no input": ([], "--input is missing: name the files to count"),
+    "empty input": (["--input", ""], "--input '': a glob is neither empty"),
+    "no input": (["--split-size", "1MB"], "--input is missing: name the files to count"),
+    "repair": (["--repair", "never"], "--repair 'never': allowed"),
     "nothing to attach to": (["--name", "unheard-of"], "no job 'unheard-of' to attach to"),
 }
 

@@ -51,7 +51,7 @@ def git(*words: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(command, capture_output=True, check=False)
 
 
-@pytest.fixture(params=each(4, old_commits()))
+@pytest.fixture(params=each(len(old_commits()), old_commits()))
 def old_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """The old commit's files. Without the history: a failure in CI, a skip on a laptop."""
     commit = request.param
@@ -108,7 +108,7 @@ def test_upgrade_in_the_middle_of_a_job(
             until(lambda job=job: exists(old, job, "base"))
         old.fab("retract", "--input", f"{inputs[FINISHED]}/0.txt", "--job", FINISHED)
         (inputs[FINISHED] / "0.txt").unlink()
-        (inputs[REFUSED] / "0.txt").write_bytes(b"not UTF-8: \xff")
+        (inputs[REFUSED] / "0.txt").write_bytes(b"planning reads the beginning " * 2000 + b"\xff")
         (inputs[REFUSED] / "1.txt").write_bytes(b"words that are counted")
         count(old, REFUSED, inputs[REFUSED], code=1)
         # ... and the other of the two in the middle of a revision, its workers slowed: a base, a

@@ -80,11 +80,17 @@ def test_a_cut_is_seen_and_healed(
         browser.find_element(By.NAME, "input").send_keys(lab.text(0.1))
         browser.find_element(By.CSS_SELECTOR, "#start button").click()
         poll(lambda: "complete, 16/16 splits" in text("job"))
+        # Expect its words, its workers, the digest of status, and the answer beside the button
+        poll(lambda: none.json("top")["words"][0][0] in text("top"))
+        poll(lambda: "MB/s" in text("workers"))
+        poll(lambda: none.json("status")["replicas"]["h1"]["short_digest"] in text("host-h1"))
+        poll(lambda: ": started" in text("start"))
         # If a link is cut; expect to see it, with its countdown, and what was run
         press("partition --links h1:h2 --for 60")
         poll(lambda: browser.find_elements(By.CSS_SELECTOR, '.cut[data-link="h1:h2"]'))
         poll(lambda: "s left" in text("faults"))
         assert "fab partition --links h1:h2 --for 60" in text("typed")
+        poll(lambda: "partition" in text("missing"))  # its band in the chart
         # If it is healed; expect the replicas to be together
         press("heal")
         poll(lambda: not browser.find_elements(By.CSS_SELECTOR, ".cut"))

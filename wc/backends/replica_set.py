@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from contextlib import suppress
 from typing import TypeVar
 
 from wc.backends.api import Unavailable
@@ -50,8 +51,9 @@ class ReplicaSet:
 
     def _watch(self, errors: ErrorFile) -> None:
         while not self._ended.wait(WATCH_SECONDS):
-            for replica in self.all:
-                replica.check()
+            # In parallel: else a host that is cut off waits for one replica after the other.
+            with suppress(RuntimeError):  # the pool has just been closed
+                wait([self._pool.submit(replica.check) for replica in self.all])
             counts = {replica.name: replica.errors.kinds() for replica in self.all}
             errors.write({name: kinds for name, kinds in counts.items() if kinds})
 

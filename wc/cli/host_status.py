@@ -12,11 +12,11 @@ from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.cli.follow import FRESH_SECONDS
-from wc.core import bitmap
+from wc.core import bitmap, repairs
 from wc.core.config import Config
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
-from wc.jobs import losses, plan_progress, repairs
+from wc.jobs import losses, plan_progress
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import checkpoints

@@ -15,8 +15,9 @@ from collections.abc import Callable
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core import repairs
 from wc.driver.outbox import Outbox
-from wc.jobs import manifest_file, repairs
+from wc.jobs import manifest_file
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec
@@ -50,7 +51,7 @@ class Adoption:
         self.outboxes: dict[str, Outbox] = {}
 
     def stop_stream(self) -> None:
-        """Send no more splits of origins whose manifests are not cut (wc/driver/stream_end.py)."""
+        """Send no more splits of origins whose manifests are not cut (StreamOutbox.finish)."""
         self._is_stopped = True
         for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
             self.outboxes.pop(origin).close()

@@ -20,6 +20,7 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core import repairs
 from wc.core.config import Config
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -29,10 +30,9 @@ from wc.driver.outbox import Outbox
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
 from wc.driver.replaced_files import ReplacedFiles
-from wc.driver.stream_end import final_manifest
 from wc.driver.stream_outbox import StreamOutbox
 from wc.driver.sum_leader import Sum, SumLeadership
-from wc.jobs import losses, manifest_file, repairs
+from wc.jobs import losses, manifest_file
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.stream_manifest import StreamManifest
@@ -269,7 +269,7 @@ class JobRun:
             self._adoption.stop_stream()
         if not is_due:
             return False
-        manifest = final_manifest(self.replicas, self.own, self.spec, self.outbox)
+        manifest = self.outbox.finish()
         if manifest is not None:
             self.folder.replace_manifest(manifest)
         return manifest is None

@@ -7,6 +7,7 @@ from typing import Any
 
 from wc.core import bitmap
 from wc.core.config import Config
+from wc.crdt.status import JobStatus
 from wc.driver.outbox import Outbox
 from wc.driver.worker_scale import WorkerDemand, WorkerScale
 from wc.jobs.spec import JobSpec
@@ -92,18 +93,42 @@ class StreamOutbox(Outbox):
     def has_ended(self) -> bool:
         return self._grows and self.injector.finished
 
-    def truncate_manifest(self, high: int = 0) -> StreamManifest:
-        """Return the next revision of the manifest, which ends with the last split that was sent.
-        ``high``: the last split in the queue of any replica."""
+    def finish(self) -> StreamManifest | None:
+        """Stop sending, and return the manifest that the stream ends with; None while another
+        origin may still send. The caller has closed the outboxes that it adopted.
+
+        An adopter sends this origin's splits by the same schedule, and may be ahead. A manifest
+        that ended before such a split would leave counts that belong to no input. So each driver
+        marks on its replica that it has stopped. Once all have, the manifest ends with the last
+        split that any of them has sent.
+        """
+        if self.manifest.revision:  # it was cut before
+            return self.manifest
         self.injector.end()
         if self._arrivals:
             self._arrivals.take_last(self.manifest)
-        if self._grows:  # all inputs that have arrived count
+        if self._grows:  # all inputs that have arrived count, and no adopter knows them
             return self.manifest.truncated(self.manifest.total)
+        self._home.job(self._job).note_stopped()
+        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins))
+        if any(status.published for status in statuses.values()):  # all was counted already
+            return self.manifest
+        sending = ", ".join(name for name in self._origins if not _has_stopped(name, statuses))
+        if sending:
+            self.injector.blocked_reason = (
+                f"the stream ends once it sees that {sending} stopped too"
+            )
+            return None
+        sent = [status.origins[self.origin].high for status in statuses.values()]
         settled = max(bitmap.members(self._settled_anywhere()), default=0)
-        return self.manifest.truncated(max(settled, high, self.injector.done))
+        return self.manifest.truncated(max(*sent, settled, self.injector.done))
 
     def close(self) -> None:
         self.injector.end()
         if self._arrivals:
             self._arrivals.end()
+
+
+def _has_stopped(origin: str, statuses: dict[str, JobStatus]) -> bool:
+    own = statuses.get(origin)
+    return own is not None and bool(own.stats.get("stopped") or own.origins[origin].revision)

@@ -30,6 +30,7 @@ def write(folder: Path, files: int) -> None:
             for number in range(files):
                 if not (path := folder / f"{number}.txt").exists():
                     text = "\n".join([*list(topics.values())[number % STEP :: STEP], ""]).encode()
+                    text = text.replace(b"|", b"")  # the borders of tables are no words
                     atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
     except (ImportError, OSError) as error:
         raise InputError(f"no sample text ({error}): name files, --input '/path/*.txt'") from None

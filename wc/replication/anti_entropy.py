@@ -25,10 +25,10 @@ from typing import Any
 from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
-from wc.core import host_program, logs
+from wc.core import host_program, logs, repairs
 from wc.core.config import Config, ConfigError
 from wc.core.token_bucket import TokenBucket
-from wc.jobs import losses, repairs
+from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive

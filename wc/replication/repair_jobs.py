@@ -9,8 +9,8 @@ from typing import Any
 
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
+from wc.core import repairs
 from wc.crdt.status import JobStatus
-from wc.jobs import repairs
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs

@@ -24,10 +24,11 @@ from wc.backends.api import Claim, Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
+from wc.core import repairs
 from wc.core.background_call import BackgroundCall
 from wc.core.config import Config
 from wc.core.work_log import Work, WorkLog
-from wc.jobs import losses, repairs
+from wc.jobs import losses
 from wc.jobs.spec import JobSpec
 from wc.worker.commit_variants import variants
 from wc.worker.committer import Committer, ShutdownRequested

@@ -37,7 +37,7 @@ def trials(inventory: str | Path, sets: Sequence[Cuts]) -> Iterator[Trial]:
                 trial.tries = tries
                 if trial.in_the_middle or trial.verdict != EXACT:
                     break
-                percent /= 2
+                percent = max(1.0, percent / 2)
             yield trial
 
 
@@ -66,8 +66,8 @@ def _await(cluster: Cluster, name: str, figure: str) -> Answer:
     """Return the state of a job once it has a figure. Raises Error."""
     until = time.monotonic() + LIMIT_SECONDS
     while time.monotonic() < until:
-        job: Answer | None = cluster.run("status", "--job", name, codes=(0, 1)).get("job")
-        if job and job[figure]:
+        job = cluster.count(job=name, words="a")  # it tells the state sooner than status does
+        if job.get(figure):
             return job
     raise Error(f"{name}: not {figure} after {LIMIT_SECONDS:g} s: {job}")
 

@@ -42,6 +42,4 @@ def _tell_drift(inventory: Inventory, console: Console) -> None:
     elif not unknown:
         console.print(f"no replica misses a split of {job.name}")
     if unknown:
-        console.print(
-            f"unknown what {', '.join(unknown)} has of {job.name}: fab read-repair --check"
-        )
+        console.print(f"not compared: {', '.join(unknown)}; see: fab read-repair --check")

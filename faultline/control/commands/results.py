@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 
 from faultline.control import options
 from faultline.control import verify as verify_job
@@ -21,7 +22,8 @@ from faultline.control.mapreduce.verifying import verdict_line
 from faultline.control.progress_bar import show_activity
 from faultline.control.read_repair import read_repair as repair_replicas
 from faultline.control.read_repair import repair_lines, replica_names
-from provision.exit_codes import DONE, FAILED, UsageError
+from faultline.control.stream import sample
+from provision.exit_codes import DONE, FAILED, CommandError, UsageError
 from provision.inventory.model import Host
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
@@ -173,9 +175,12 @@ def verify(
     with Cluster(inventory) as cluster, show_activity() as report:
         report("recounting serially")
         answer = verify_job.verify(cluster, job or "", maximum, report, without_hosts)
-    from faultline.control.runs.recording import note_verdict  # noqa: PLC0415 - only needed here
+        from faultline.control.runs import recording  # noqa: PLC0415 - only needed here
 
-    note_verdict(inventory, answer["job"], answer)
+        if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
+            with suppress(CommandError):  # nobody follows a sample, so it has no run yet
+                recording.record_now(cluster, job_start.require(cluster, answer["job"]))
+    recording.note_verdict(inventory, answer["job"], answer)
     is_map_reduce, seconds = "parts" in answer, time.monotonic() - started
     lines = [verdict_line(answer)] if is_map_reduce else verdict_lines(answer, seconds)
     print_answer(answer, lines, as_json=as_json)

@@ -124,12 +124,10 @@ def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
     if run and run.facts["ended"]:
         return run
     from faultline.control.cluster import Cluster  # noqa: PLC0415 - most timelines need no host
-    from faultline.control.jobs import job_progress, job_results, job_start  # noqa: PLC0415
-    from faultline.control.runs.recording import record  # noqa: PLC0415
+    from faultline.control.jobs import job_start  # noqa: PLC0415
+    from faultline.control.runs.recording import record_now  # noqa: PLC0415
 
     with Cluster(inventory) as cluster:
         spec = job_start.require(cluster, job)
-        progress = job_progress.current_progress(cluster, spec)
-        figures = job_results.figures(spec, progress)
-        path = record(cluster, spec, figures, ended=progress.ended)
+        path = record_now(cluster, spec)
     return folder.find(path.name)

@@ -40,7 +40,7 @@ def missing_text(splits: Mapping[str, int]) -> str:
 
 
 def repairs(jobs: Mapping[str, Answer]) -> list[Answer]:
-    """Return {"host", "process", "action", "replica", "splits"} (wc/jobs/repairs.py), from each
+    """Return {"host", "process", "action", "replica", "splits"} (wc/core/repairs.py), from each
     host's facts or outcome of a job."""
     return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]
 

@@ -45,7 +45,7 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
 
 
 def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
-    """Return the event of a row of wc/jobs/repairs.py: on the adopter, or on the mended replica."""
+    """Return the event of a row of wc/core/repairs.py: on the adopter, or on the mended replica."""
     row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
     (text,) = repair_texts([row])
     if action == "adopted":

@@ -22,7 +22,10 @@ from provision.inventory.fields import nearest
 
 RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
 HISTORY = "history.jsonl"
-LEAVES_RUNS = "fab start-job leaves one there, or record-history for programs of your own"
+LEAVES_RUNS = (
+    "fab start-job leaves one there, or record-history for programs of your own; draw a job that"
+    " nobody followed by fab timeline --job NAME"
+)
 
 
 class RunError(CommandError):

@@ -85,7 +85,7 @@ def _ask(cluster: Cluster, host: Host, job: str, start: float) -> _HostData:
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)
-    # Read the files of wc/replication/checkpoints.py, wc/jobs/repairs.py and wc/stream/recorder.py.
+    # Read the files of wc/replication/checkpoints.py, wc/core/repairs.py and wc/stream/recorder.py.
     # `python -m wc` would take ten times as long, while a user waits.
     read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"
     checkpoints, *lines = connector.run(

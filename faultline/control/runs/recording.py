@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.jobs import job_progress, job_results
 from faultline.control.runs import recorded
 from faultline.control.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
 from faultline.control.runs.recorded import RunData
@@ -100,6 +101,12 @@ def record(
         **_shed(cluster, spec),
     }
     return runs.add(run, files, inventory.runs.keep)
+
+
+def record_now(cluster: Cluster, spec: Answer) -> Path:
+    """Record the run of a job that nobody has followed, as far as it is. Raises RunError."""
+    progress = job_progress.current_progress(cluster, spec)
+    return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
 
 
 def note_verdict(inventory: Inventory, job: str, answer: Answer) -> None:

@@ -150,6 +150,7 @@ def _job(name: str, states: dict[str, Answer]) -> dict[str, Any] | None:
         # Each replica keeps the statistics of its own host's queue.
         "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
         "losses": job_results.losses(jobs),
+        "stream": job_status.stream,
         "missing": job_status.missing,
         "repair": "manual" if job_status.manual_repair else "auto",
         "repairs": drift.repairs(by_host),

@@ -10,6 +10,7 @@ from faultline.control.jobs import job_names, job_start
 from faultline.control.jobs.job_start import Request
 from faultline.control.jobs.job_state import ask, job_state
 from faultline.control.stream import starting
+from faultline.control.stream.options import DEFAULT_BYTES
 from provision.connect.hosts import results_or_raise
 
 #: Files a second, which take about a fifth of a core, and the length in seconds.
@@ -41,7 +42,7 @@ def start(cluster: Cluster, request: Request) -> Answer:
         input="\n".join(answer["input"] for answer in results_or_raise(written).values()),
         name=f"sample-{max(used, default=0) + 1}",
         shared=shared,
-        stream={"schedule": schedule, "watch": ""},
+        stream={"schedule": schedule, "watch": "", "most_bytes": DEFAULT_BYTES},
         repair=request.repair or ("manual" if len(origins) > 1 else None),
     )
     return starting.start(cluster, request)

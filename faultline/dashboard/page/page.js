@@ -84,8 +84,8 @@ function showJob(job) {
   line.textContent =
     job ? `${job.name}: ${job.headline}, ${job.applied}${total} splits${waits}` : "no job yet";
   line.title = (job?.waits_for ?? []).map((reason) => `waits for ${reason}`).join("\n");
-  if (job && !total) element("progress").removeAttribute("value");
-  else element("progress").value = job?.total ? job.applied / job.total : 0;
+  const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
+  element("progress").value = job?.total ? job.applied / job.total : sent;
 }
 
 function tableRow(cell, contents, kind = "") {

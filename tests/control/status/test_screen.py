@@ -1,4 +1,4 @@
-"""What `status --watch` shows fits a terminal of 80 by 24, also when much is wrong."""
+"""What `status` shows fits a terminal of 80 by 24, also when much is wrong."""
 
 from __future__ import annotations
 
@@ -59,6 +59,12 @@ STATUS: dict[str, Any] = {
         }
         for host in HOSTS
     },
+    "workers": [
+        {"host": host, "name": f"worker-{n}", "splits": 40, "speed": 5e7, "cpu": 50, "memory": 38e6}
+        | {"faults": ["slowed"] * ((host, n) == ("h3", 1))}
+        for host in HOSTS
+        for n in range(2)
+    ],
     "servers": [],
     "repair": {},
     "checkpoints": {
@@ -85,15 +91,16 @@ def test_it_fits_80_by_24() -> None:
     out = StringIO()
     Console(file=out, width=80).print(render(STATUS))
     lines = out.getvalue().splitlines()
-    assert len(lines) <= 24
+    assert len(lines) <= 22  # with the command and the next prompt
     assert max(map(len, lines)) <= 80
     # The job comes first, and what is wrong is there
     assert lines[0].startswith("books: counting, 1,234 of 3,000 splits applied")
     text = " ".join(" ".join(lines).split())
     for part in (
-        "3 splits of h3 to be counted; and 2 more",
+        "1 splits of h1 to be counted",
         "limited to 20 % of one core",
-        "and 6 more",
+        "more: fab status --all",
+        "h3 worker-1 40 50.0 MB/s 50 % 38 MB slowed",
         "h1 to h3, h2 to h3",
         "checkpoint failed: h2: Write error saving DB on disk: No space left",
         "5 running, worker-1 BACKOFF, worker-1 restarted 2x",

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import xmlrpc.client
+from typing import Any
 
-from provision.host.supervisord.processes import Process, parse
+from provision.host.supervisord.processes import Process, of_infos
 
 
-def said(*rows: tuple[str, str, int, str], group: str = "workers") -> str:
+def said(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
     """supervisord's answer about programs: name, state, process id, description."""
     keys = ("name", "statename", "pid", "description")
-    infos = [dict(zip(keys, row, strict=True), group=group) for row in rows]
-    return xmlrpc.client.dumps((infos,), methodresponse=True)
+    return [dict(zip(keys, row, strict=True), group=group) for row in rows]
 
 
 STATUS = said(
@@ -26,7 +25,7 @@ STATUS = said(
 
 
 def test_every_state() -> None:
-    assert parse(STATUS) == [
+    assert of_infos(STATUS, []) == [
         Process("driver", "RUNNING", 7007, "0:00:12", 0, ""),
         Process("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
         Process("worker-0", "STARTING", None, "", 0, ""),
@@ -63,18 +62,18 @@ TWO = said(
 )
 
 
-def restarts(text: str) -> dict[str, int]:
-    return {process.name: process.restarts for process in parse(text)}
+def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
+    return {process.name: process.restarts for process in of_infos(infos, log.splitlines())}
 
 
 def test_restarts_are_the_starts_after_the_first() -> None:
-    assert restarts(TWO + BEFORE) == {"redis": 2, "worker-0": 0}
+    assert restarts(TWO, BEFORE) == {"redis": 2, "worker-0": 0}
 
 
 def test_a_supervisord_that_was_started_again_counts_anew() -> None:
     """Given three starts before supervisord's own restart, and one after it.
     Expect no restart: a count belongs to the supervisord that now runs."""
-    assert restarts(TWO + BEFORE + SINCE) == {"redis": 0, "worker-0": 2}
+    assert restarts(TWO, BEFORE + SINCE) == {"redis": 0, "worker-0": 2}
 
 
 def test_an_extra_worker_is_shown_while_it_is_needed() -> None:
@@ -95,8 +94,8 @@ def test_an_extra_worker_is_shown_while_it_is_needed() -> None:
 2026-11-21 03:02:01,003 INFO spawned: 'worker-2' with pid 34
 2026-11-21 03:02:05,003 INFO spawned: 'worker-3' with pid 35
 """
-    assert restarts(said(*rows, group="extra-workers") + log) == {"worker-2": 0, "worker-3": 1}
+    assert restarts(said(*rows, group="extra-workers"), log) == {"worker-2": 0, "worker-3": 1}
 
 
 def test_no_supervisord_means_no_processes() -> None:
-    assert parse("") == []
+    assert of_infos([], []) == []

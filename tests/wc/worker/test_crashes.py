@@ -199,3 +199,21 @@ def test_given_up_splits_are_tried_again_when_told(cluster: Cluster, tmp_path: P
 
     eventually(complete, "the job is complete")
     assert cluster.counts("retry") == [expected] * 3
+
+
+def test_with_manual_repair_no_worker_copies_a_split(cluster: Cluster, tmp_path: Path) -> None:
+    # Given a split of h1 that only h2 has, as its worker died between two commits
+    expected = write_files(tmp_path / "in", 1, 60)
+    for node in cluster.nodes:
+        cluster.spawn(node, "driver")
+    cluster.submit("hand", f"{tmp_path}/in/*.txt", manual_repair=True)
+    h1, h2, _ = cluster.nodes
+    arm(h2, "between-commits")
+    assert cluster.spawn(h2, "worker").wait(SECONDS) == -signal.SIGKILL
+    # If another worker takes it over; expect the copies to be left to read repair
+    cluster.spawn(h1, "worker")
+    eventually(lambda: not cluster.client("h1").xlen("{hand}:tasks:h1"), "the queue is empty")
+    assert not cluster.client("h1").bitcount("{hand}:applied:h1")
+    eventually(lambda: cluster.ask(h1, "repair")["converged"], "read repair has copied it")
+    cluster.wait("hand")
+    assert cluster.counts("hand") == [expected] * 3
