@@ -123,7 +123,6 @@ def test_pages_are_typed_from_top_to_bottom(tmp_path: Path, public_folder: Path)
             "/var/lib/faultline/lab": f"/var/lib/faultline/{cluster.name}",
             "fl-lab": f"fl-{cluster.name}",
             "cluster lab": f"cluster {cluster.name}",
-            "--split-size 50": "--split-size 1kB",  # a test types faster than a person
             "pause-worker --all --for 30": "pause-worker --all --for 10",
         }
         environment = os.environ | {

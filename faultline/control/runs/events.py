@@ -74,7 +74,8 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
 def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
     """Yield an event when all digests are equal again after more than APART_SECONDS.
 
-    ``rows`` maps each host to its rows.
+    ``rows`` maps each host to its rows. While commits go on, hosts record equal digests only by
+    chance: so a digest counts only if it lasts for two rows, or is the last.
     """
     digests = (
         (row["at"], host, row["replica"]["digest"])
@@ -82,13 +83,17 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         for row in recorded
         if row.get("replica")
     )
+    lasting = set()
+    for recorded in rows.values():
+        own = [row["replica"]["digest"] for row in recorded if row.get("replica")]
+        lasting |= {one for one, later in pairwise(own + own[-1:]) if one == later}
     latest: dict[str, str] = {}
     together = None
     for at, host, digest in sorted(digests):
         latest[host] = digest
         if len(set(latest.values())) > 1:
             continue
-        if together is not None and at - together > APART_SECONDS:
+        if together is not None and at - together > APART_SECONDS and digest in lasting:
             yield from (event(name, "alike", "replicas are alike", at) for name in latest)
         together = at
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import accumulate
-from operator import sub
+from itertools import accumulate, pairwise
+from statistics import median
 from typing import Any
 
 Row = dict[str, Any]
@@ -22,8 +22,8 @@ COUNTERS = ("due", "injected", "committed", "shed", "bytes")
 #: Percentiles of the whole latency, and its parts, which have only the 99th.
 PERCENTILES = {"p50": 50.0, "p90": 90.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 PARTS = ("injection", "queueing", "processing")
-#: A worker's speed is its mean over so many seconds: it may count less than a split a second.
-SPEED_SECONDS = 5.0
+#: A worker's speed is taken over so many seconds: it may count less than a split a second.
+SPEED_SECONDS = 10.0
 
 
 def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
@@ -92,14 +92,13 @@ class _Host:
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
     def speeds(self, at: float) -> dict[str, float | None]:
-        """Return each worker's bytes a second while it counted, in the last SPEED_SECONDS."""
-        before, now = (self.latest(time).get("work", {}) for time in (at - SPEED_SECONDS, at))
-        if at - SPEED_SECONDS < self._times[1]:
-            before = self._rows[0].get("work", {})
+        """Return each worker's bytes a second while it counted: the median around a time."""
+        rows = self._rows[self.until(at - SPEED_SECONDS / 2) : self.until(at + SPEED_SECONDS / 2)]
         speeds = {}
         for name in self._rows[-1].get("work", ()):
-            size, took = map(sub, now.get(name, (0, 0)), before.get(name, (0, 0)))
-            speeds[name] = size / took if took > 0 else None
+            work = pairwise(row.get("work", {}).get(name, (0, 0)) for row in rows)
+            each = [(b[0] - a[0]) / (b[1] - a[1]) for a, b in work if b[1] > a[1]]
+            speeds[name] = median(each) if each else None
         return speeds
 
     def latencies(self, after: float, at: float, part: str) -> Iterable[Histogram]:
