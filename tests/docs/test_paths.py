@@ -63,7 +63,7 @@ def missing(text: str, document: Path) -> list[str]:
         found += [name for name in MODULE.findall(line) if not is_module(name)]
         found += [name for name in SOURCE.findall(line) if name not in SOURCES | {"fabfile.py"}]
         names = re.findall(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)", line)
-        found += [f"fab {name}" for name in names if name not in TASKS]
+        found += [f"fab {name}" for name in names if name not in TASKS | {"help"}]
     for target in LINK.findall(text):
         path, _, anchor = target.partition("#")
         file = document.parent / path if path else document

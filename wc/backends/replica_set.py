@@ -57,6 +57,10 @@ class ReplicaSet:
             counts = {replica.name: replica.errors.kinds() for replica in self.all}
             errors.write({name: kinds for name, kinds in counts.items() if kinds})
 
+    def ping(self) -> None:
+        """Find replicas that do not answer within the grace period, rather than by a time-out."""
+        self.ask_all(lambda replica: replica.client.ping())
+
     def available(self) -> list[Replica]:
         """Return the replicas whose breaker is closed."""
         return [replica for replica in self.all if replica.available()]

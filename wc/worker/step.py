@@ -152,7 +152,9 @@ class Stepper:
             yield replicas[0], lambda q: q.claim(self._name, spec.batch, queues)
             return
         self._search_at = time.monotonic() + SEARCH_SECONDS
-        for replica in replicas:
+        for number, replica in enumerate(replicas):
+            if number == 1 and spec.stream:  # own files would wait while a claim meets a cut link
+                self._replicas.ping()
             yield replica, lambda q: q.claim(self._name, spec.batch, queues)
             yield replica, lambda q: q.takeover(self._name, lease_ms, spec.batch, limit, queues)
         for replica in replicas if spec.speculate else []:

@@ -140,7 +140,7 @@ def _run(
         data = recorded.ask(cluster, job.name, job.spec["created"])
         workers = worker_figures.of_run(cluster, job.name, data)
         answer |= {"workers": workers, "repairs": drift.repairs(progress.outcomes)}
-        for text in (*summary_lines(job.spec, progress), *worker_figures.lines(workers)):
+        for text in (*worker_figures.lines(workers), *summary_lines(job.spec, progress)):
             print_text(text, out)
         results = {"complete": complete, **figures(job.spec, progress)}
         answer |= {"attached": job.attached, **results}

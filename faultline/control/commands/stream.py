@@ -129,7 +129,7 @@ def watch(cluster: Cluster, spec: Answer, out: TextIO) -> Answer:
     data = recorded.ask(cluster, spec["name"], spec["created"])
     figures = summary.figures(spec, progress, data)
     workers = worker_figures.of_run(cluster, spec["name"], data)
-    for line in (*summary.lines(spec["name"], figures, progress), *worker_figures.lines(workers)):
+    for line in (*worker_figures.lines(workers), *summary.lines(spec["name"], figures, progress)):
         print_text(line, out)
     run = try_to_record(cluster, spec, figures, recorded_data=data)
     if run and figures["shed"]:
