@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import sys
+import textwrap
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
@@ -111,7 +112,8 @@ class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCom
         if process.returncode not in codes:
             steps = re.compile(r"^changed .*\n", re.MULTILINE)  # of provision and destroy
             reason = steps.sub("", messages).strip()[-2000:] or f"exit code {process.returncode}"
-            raise Error(f"{' '.join(words)}: {reason}", process.returncode, answer)
+            typed = textwrap.shorten(" ".join(words), 500)  # it may name thousands of files
+            raise Error(f"{typed}: {reason}", process.returncode, answer)
         return answer
 
 
