@@ -88,6 +88,9 @@ def test_the_scripts(
         "h3": (job["applied"], 0),
     }
     assert not left_behind(cluster)
+    repairs = cluster.json("status", "--job", name)["job"]["repairs"]
+    imported = {row["replica"]: row["splits"] for row in repairs if row["process"] == "import"}
+    assert imported == {"h2": job["applied"], "h3": job["applied"]}
     # If it is merged from there into the first
     check = answer(cluster, "read_repair", "--check", "--job", name, code=1)
     assert (check["missing"], check["converged"]) == (job["applied"], False)

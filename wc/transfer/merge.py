@@ -8,6 +8,7 @@ loses nothing.
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,7 @@ from typing import Any
 from wc.backends.api import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import bitmap
+from wc.core import bitmap, repairs
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
@@ -61,6 +62,9 @@ def merge_file(
     if not any(job in ("", name) for name in seen):
         missing = f"no job {job!r} in the state file" if job else "no job in the state file"
         raise StateError(f"{missing}; there are: {', '.join(seen) or 'none'}")
+    for name in seen:
+        received = {target: merge.copied[name] for target, merge in merges.items()}
+        repairs.note_copied(jobs / name, "import", received)
     return {
         "jobs": [name for name in seen if job in ("", name)],
         "targets": {name: merge.report() for name, merge in merges.items()},
@@ -84,7 +88,7 @@ class _Merge:
         self._target = target
         self._jobs = jobs
         self._specs: dict[str, JobSpec] = {}
-        self._copied = 0
+        self.copied: Counter[str] = Counter()  # dots, by job
         # P and N of the file, by (job, origin).
         self._positive: dict[tuple[str, str], bytearray] = {}
         self._negative: dict[tuple[str, str], bytes] = {}
@@ -121,7 +125,7 @@ class _Merge:
             negative = self._negative.get((job, origin), b"")
             left += bitmap.count(bitmap.difference(negative, held.retracted))
         digests = {name: self._digest(spec) for name, spec in self._specs.items()}
-        return {"copied": self._copied, "left": left, "digests": digests}
+        return {"copied": self.copied.total(), "left": left, "digests": digests}
 
     def _job(self, spec: JobSpec) -> None:
         # Another job of the same name has different counts for the same dots.
@@ -150,10 +154,10 @@ class _Merge:
 
     def _dots(self, record: Dots) -> None:
         origin, deltas = record.origin, record.deltas
-        self._copied += sum(self._target.job(record.job).apply(origin, deltas))
+        self.copied[record.job] += sum(self._target.job(record.job).apply(origin, deltas))
         if record.retracted:
             answers = self._target.job(record.job).retract(origin, deltas)
-            self._copied += answers.count(1)
+            self.copied[record.job] += answers.count(1)
         for seq, _ in deltas:
             bitmap.add(self._positive[record.job, origin], seq)
 
@@ -181,7 +185,7 @@ class _Merge:
             if "BEHIND" not in str(error):
                 raise
             return  # reported as left; an archive on another host may have the deltas
-        self._copied += (lacks + retracts) if done else 0
+        self.copied[job] += (lacks + retracts) if done else 0
 
     def _retracted_dots(self, record: RetractedDots) -> None:
         job, origin = record.job, record.origin
@@ -194,7 +198,7 @@ class _Merge:
     def _retract(self, job: str, origin: str, seqs: list[int], through: int) -> None:
         deltas = self._contents(job, origin, [seq for seq in seqs if seq <= through])
         pairs = [(seq, deltas.get(seq, b"")) for seq in seqs]
-        self._copied += self._target.job(job).retract(origin, pairs).count(1)
+        self.copied[job] += self._target.job(job).retract(origin, pairs).count(1)
 
     def _contents(self, job: str, origin: str, seqs: list[int]) -> dict[int, bytes]:
         archive = Archive(self._jobs / job)

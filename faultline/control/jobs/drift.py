@@ -49,7 +49,7 @@ def repair_texts(rows: Sequence[Answer]) -> list[str]:
     """Say who adopted or copied what, in one text for each process and action."""
     done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for row in rows:
-        names = {"read-repair": "read repair", "repair": "background repair"}
+        names = {"read-repair": "read repair", "repair": "background repair", "import": "import"}
         who = names.get(row["process"], f"{row['host']} {row['process']}")
         done[row["action"], who][row["replica"]] += row["splits"]
     texts = []
