@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -81,9 +83,11 @@ def test_words_are_the_same_as_of_other_engines_and_of_start_job(
 ) -> None:
     app, more = APPS / "wordcount.py", ("--maps", "5", "--reduces", "3")
     expected = sequential(app, bible.glob, folder / "one", *more)
-    answer = cluster.json(
-        "map-reduce", *options(app, bible.glob, folder / "words", *more, "--name", "mr-words")
-    )
+    given = options(app, bible.glob, folder / "words", *more, "--name", "mr-words")
+    done = cluster.fab("map-reduce", *given, "--json")
+    answer = json.loads(done.stdout)
+    tasks_done = re.findall(r"^h\d worker-\d +(\d+) ", done.stderr, re.MULTILINE)
+    assert sum(map(int, tasks_done)) >= answer["maps"] + 3  # speculation may repeat a task
     assert parts(folder / "words") == expected
     assert (answer["lines"], answer["reduces"], answer["differ"]) == (
         sum(content.count(b"\n") for content in expected.values()), 3, []

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TextIO
 
-from faultline.control import progress_bar
+from faultline.control import progress_bar, workers
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.deal_files import Row, size_of
 from faultline.control.jobs import job_start
@@ -23,6 +23,7 @@ from faultline.control.jobs.plan_files import plan
 from faultline.control.mapreduce import output
 from faultline.control.mapreduce.hosts import ask, has_output_here
 from faultline.control.mapreduce.request import Request
+from faultline.control.runs import recorded
 from faultline.control.runs.recording import try_to_record
 from provision.exit_codes import FAILED, CommandError
 from provision.output import print_text
@@ -164,10 +165,13 @@ def _options(
 
 def _conclude(cluster: Cluster, job: Job, progress: Progress, out: TextIO) -> None:
     """Print a summary of the tasks, and record the run. Raises IncompleteJobError."""
-    for line in summary_lines(job.spec, progress):
+    data = recorded.ask(cluster, job.name, job.spec["created"])
+    table = workers.lines(workers.of_run(cluster, job.name, data))
+    for line in (*table, *summary_lines(job.spec, progress)):
         print_text(line, out)
     complete = all(outcome["complete"] for outcome in progress.outcomes.values())
-    try_to_record(cluster, job.spec, {"complete": complete, **figures(job.spec, progress)})
+    results = {"complete": complete, **figures(job.spec, progress)}
+    try_to_record(cluster, job.spec, results, recorded_data=data)
     if not complete:
         raise IncompleteJobError(
             f"job {job.name}: some tasks were given up, so there is no output; `fab logs --job "
