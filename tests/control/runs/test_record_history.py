@@ -21,7 +21,9 @@ def test_a_history_becomes_a_run(tmp_path: Path, capsys: pytest.CaptureFixture[s
     """Given a history with an error, and no hosts. Expect the run to name the hosts whose faults
     it lacks, and its verdict to be the same when it is judged again."""
     inventory = tmp_path / "inventory.toml"
-    inventory.write_text(f'[cluster]\nname = "{unique_name()}"\n[runs]\nfolder = "runs"\n')
+    inventory.write_text(
+        f'[cluster]\nname = "{unique_name()}"\n[runs]\nfolder = "{tmp_path}/runs"\n'
+    )
     history = faultline.History()
     with history.write("x", 1):
         pass
