@@ -21,6 +21,7 @@ from typing import Any
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
 from wc.core.config import Config
 from wc.counts.delta import DeltaError
 from wc.driver.checkpoint_loop import CheckpointLoop
@@ -220,6 +221,8 @@ class Driver:
         states = [status.digest for status in statuses.values()]
         if states != [ended.state] * len(self.replicas.all):
             return  # a replica is away, or lacks dots, and only dots of all replicas can be folded
+        store = self._own.job(spec.name)
+        foldable = {o: bitmap.prefix(store.dot_sets(o).applied) for o in spec.origins}
         try:
             folded = compact(
                 self.replicas,
@@ -235,7 +238,9 @@ class Driver:
             return
         if folded is None:
             return  # a replica is away
-        ended.compacted = True
+        # A replica may have lost dots during the fold. They are folded after the next idle time.
+        ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
+        ended.since = time.monotonic()
         if folded:
             log.info("%s: folded %d splits into bases", folder.name, folded)
 

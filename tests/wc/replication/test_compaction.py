@@ -6,6 +6,7 @@ import signal
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,8 +18,11 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.core import config
 from wc.counts import delta
 from wc.counts.delta import DeltaError
+from wc.driver import daemon
+from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import compaction
 from wc.replication.compaction import compact
@@ -343,3 +347,27 @@ def test_a_damaged_delta_is_counted_again(
         view.refresh(store)
         assert dict(view.tally.items()) == counted
     assert any("had damaged counts" in node.log() for node in cluster.nodes)
+
+
+def test_a_driver_folds_again_what_a_replica_lost_during_the_fold(
+    bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench.apply([1, 2])
+    driver = daemon.Driver(config.load(bench.cluster.node("h2").config_path))
+    (spec,), (digest,) = JobRegistry(bench.cluster.client("h2")).jobs(), bench.digests()
+    folder, ended = JobFolder(tmp_path / "h2"), daemon.EndedJob(spec, digest, 0, 0.0)
+
+    def during_a_loss(*arguments: Any, **options: Any) -> int | None:
+        monkeypatch.setattr(daemon, "compact", compact)
+        bench.lose("h1")
+        folded = compact(*arguments, **options)
+        bench.apply([1, 2], "h1")
+        return folded
+
+    monkeypatch.setattr(daemon, "compact", during_a_loss)
+    try:
+        for expected in ((False, 0), (True, 2)):
+            driver._compact(folder, ended)
+            assert (ended.compacted, bench.store("h2").dot_sets("h1").through) == expected
+    finally:
+        driver.replicas.close()
