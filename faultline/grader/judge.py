@@ -68,6 +68,11 @@ def _unknown(files: int, outcome: Outcome, wrong: Mapping[str, tuple[int, int]])
         is_final = any(found > right for right, found in wrong.values()) or not (wrong or done)
         if is_final or not outcome.at_work or _nobody_takes_over(outcome):
             return ""
+        if outcome.counts and not done:
+            return (
+                f"{outcome.ended}, but still at work: words were counted, and no file was "
+                "acknowledged (XACK) so far"
+            )
         seconds = RESERVE * outcome.seconds * files / max(done, 1)
         return (
             f"{outcome.ended}, but still at work: {done} of {files} files were counted; "

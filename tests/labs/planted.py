@@ -68,6 +68,12 @@ PLANTED = {
                 "        if self.files and self.rds.scard(DONE) == len(self.files):",
                 '        if not self.rds.xpending(IN, Worker.GROUP)["pending"]:',
             ),
+            # Else slow workers take over the first files for ever, and never a killed worker's.
+            (
+                "mrds.py",
+                "if entries:",
+                "if entries and not self.rds.sismember(DONE, entries[0][0]):",
+            ),
         ),
     ),
     "endless-lua": Planted(

@@ -72,6 +72,8 @@ def test_what_nobody_can_tell() -> None:
     }
     assert "1 of 3 files were counted; --timeout 40 may" in verdict({"x": 4}, **late).cause
     assert cause(TWICE_B, **late)
+    unacknowledged = verdict({"x": 4}, **late | {"pending": 3, "unread": 0})
+    assert (unacknowledged.result, "(XACK)" in unacknowledged.cause) == ("unknown", True)
     late |= {"unread": 0, "workers": 3, "broken": ["2.0 s: worker 12 killed"]}
     assert "nobody asks" in cause({"x": 4}, **late)
     printed = verdict({"y": 6, "x": 5}, complete=False)
