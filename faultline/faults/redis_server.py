@@ -85,5 +85,8 @@ def recovery_source(target: Target) -> str:
     if target.inventory.redis.replication == "wait":
         return f"{' and '.join(servers)} have it too; one of them is the primary, which sends it"
     if target.host in target.inventory.replicas and peers:
-        return f"{' and '.join(peers)} send their copy; splits that only it had are counted again"
+        return (
+            f"{' and '.join(peers)} send their copy; splits that only it had are counted again. "
+            "A job with manual repair waits for fab read-repair"
+        )
     return "No other replica has it: all is counted again, if the input files are unchanged"
