@@ -79,12 +79,20 @@ def resume(process: Process) -> None:
 
 
 def send(number: signal.Signals, process: Process) -> None:
-    with suppress(OSError):  # it has ended
+    try:
         handle = os.pidfd_open(process.pid)
-        try:
-            if look(process.pid).start == process.start:
+    except (AttributeError, OSError):  # Python or the kernel lacks it, or the process has ended
+        handle = None
+    try:
+        with suppress(OSError):  # it has ended
+            if look(process.pid).start != process.start:
+                return
+            if handle is None:
+                os.kill(process.pid, number)
+            else:
                 signal.pidfd_send_signal(handle, number)
-        finally:
+    finally:
+        if handle is not None:
             os.close(handle)
 
 

@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import BinaryIO, Self
 
 from provision.build.cache import PACKAGES
+from provision.unnamed_file import unnamed_file
 
 #: Seconds that the server may take to import what it needs.
 START_SECONDS = 60
@@ -85,10 +86,12 @@ class _Server:
 
     def begin(self, words: Sequence[str], environment: Mapping[str, str]) -> CommandProcess | None:
         """Begin a command; return None if there can be no server."""
+        if not hasattr(os, "O_PATH"):  # the server needs Linux
+            return None
         ours, theirs = socket.socketpair()
-        process = CommandProcess(ours, (_memory(), _memory()))
+        process = CommandProcess(ours, (unnamed_file(), unnamed_file()))
         folder = os.open(".", os.O_PATH)  # which may have been removed
-        with _memory(json.dumps([words, dict(environment)]).encode()) as request, theirs:
+        with unnamed_file(json.dumps([words, dict(environment)]).encode()) as request, theirs:
             outputs = [file.fileno() for file in process.outputs]
             files = [request.fileno(), *outputs, folder, theirs.fileno()]
             with self._lock:
@@ -144,14 +147,6 @@ class _Server:
         """Forget the server, which ends with the program and not with a fork."""
         self._close()
         self._lock = threading.Lock()  # another thread may have had the old one
-
-
-def _memory(content: bytes = b"") -> BinaryIO:
-    """Return a file in memory, at its beginning."""
-    file = open(os.memfd_create("command"), "w+b")  # noqa: SIM115 - callers close it
-    file.write(content)
-    file.seek(0)
-    return file
 
 
 _server = _Server()

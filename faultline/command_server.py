@@ -22,6 +22,7 @@ from typing import NoReturn
 
 from faultline.api import COMMANDS, PROGRAM
 from faultline.faults import host_here
+from faultline.faults.host import forks
 from faultline.tasks.command import Command
 from provision import output
 from provision.build.cache import IN_CHECKOUT
@@ -96,7 +97,7 @@ class Server:
             os.close(sent)
         self._commands[child] = socket.socket(fileno=connection)
         self._events.register(self._commands[child], EVENT_READ, child)
-        self._events.register(os.pidfd_open(child), EVENT_READ, child)
+        self._events.register(forks.end_of(child), EVENT_READ, child)
 
     def _end(self, ended: int, child: int) -> None:
         self._events.unregister(ended)

@@ -15,6 +15,7 @@ from typing import BinaryIO
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, Result
 from provision.connect.netns import NetnsConnector
 from provision.inventory.model import Inventory
+from provision.unnamed_file import unnamed_file
 from wc.cli import fork_client
 
 
@@ -31,7 +32,8 @@ def run(
 ) -> Result:
     """Run a command to its end, as the workers' user. Raises NoServer, CommandTimedOut,
     ConnectionFailed."""
-    with _file(stdin or "") as source, _file() as output, _file() as errors:
+    content = (stdin or "").encode()
+    with unnamed_file(content) as source, unnamed_file() as output, unnamed_file() as errors:
         with _begun(inventory, connector, words, source, output, errors) as server:
             server.settimeout(timeout)
             try:
@@ -48,7 +50,7 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
     reading, writing = os.pipe()
     with ExitStack() as stack:
         lines = stack.enter_context(open(reading, encoding="utf-8", errors="replace"))
-        with open(writing, "wb") as output, _file() as source:
+        with open(writing, "wb") as output, unnamed_file() as source:
             begun = _begun(inventory, connector, words, source, output, output)
             server = stack.enter_context(begun)
         last = ""
@@ -88,14 +90,6 @@ def _end(server: socket.socket) -> tuple[int, str]:
         if code := server.recv(1):
             return code[0], ""
     return 1, "the command was killed"
-
-
-def _file(content: str = "") -> BinaryIO:
-    """Return a file in memory, at its beginning."""
-    file = open(os.memfd_create("command"), "w+b")  # noqa: SIM115 - the caller closes it
-    file.write(content.encode())
-    file.seek(0)
-    return file
 
 
 def _text(file: BinaryIO) -> str:

@@ -16,6 +16,7 @@ from pathlib import Path
 from faultline.faults.host import forks, own_modules
 from provision.connect.contract import ENVIRONMENT, CommandTimedOut, RawResult
 from provision.connect.netns import NAMESPACES, NetnsConnector, enter
+from provision.unnamed_file import unnamed_file
 
 
 def run(
@@ -46,9 +47,7 @@ def run(
         own_modules.main(words)
 
     with ExitStack() as stack:
-        files = [stack.enter_context(open(os.memfd_create("host"), "w+b")) for _ in range(3)]
-        files[0].write(stdin or b"")
-        files[0].seek(0)
+        files = [stack.enter_context(unnamed_file(text)) for text in (stdin or b"", b"", b"")]
         end, server = socket.socketpair()
         stack.enter_context(end)
         stack.enter_context(connector.connected(server))

@@ -20,6 +20,7 @@ from provision import own_namespaces
 from provision.connect.contract import ConnectionFailed, Connector, RawResult, kill
 from provision.inventory.model import Host
 from provision.output import sudo_command
+from provision.unnamed_file import unnamed_file
 
 NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
@@ -98,8 +99,11 @@ class NetnsConnector(Connector):
     def _execute(
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
-        with _readable(stdin) as source:
-            process = self._start(script, source, subprocess.PIPE, outside)
+        if stdin is None:
+            process = self._start(script, subprocess.DEVNULL, subprocess.PIPE, outside)
+        else:
+            with unnamed_file(stdin) as source:  # a pipe would pass it in pieces of 4 KB
+                process = self._start(script, source.fileno(), subprocess.PIPE, outside)
         try:
             self._require_not_ended()  # `end` may have been called meanwhile
             stdout, stderr = process.communicate(timeout=timeout)
@@ -145,17 +149,3 @@ class NetnsConnector(Connector):
                 # The thread that started it waits in communicate(), and reaps it.
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
-
-
-@contextlib.contextmanager
-def _readable(content: bytes | None) -> Iterator[int]:
-    """Yield the descriptor of a file with this content. A pipe would pass it in pieces of 4 KB."""
-    if content is None:
-        yield subprocess.DEVNULL
-        return
-    with open(os.memfd_create("stdin"), "w+b", buffering=0) as file:
-        rest = memoryview(content)
-        while rest:
-            rest = rest[file.write(rest) :]
-        file.seek(0)
-        yield file.fileno()

@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import select
 import signal
 import subprocess
 import time
@@ -24,6 +23,7 @@ from provision.inventory.model import Host, Inventory
 
 BRIDGE = "br0"
 KILL_SECONDS = 30  # large processes end slowly on a busy machine
+POLL_SECONDS = 0.02
 
 
 def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) -> set[str]:
@@ -134,7 +134,9 @@ def kill_processes(names: Iterable[str]) -> None:
     deadline = time.monotonic() + KILL_SECONDS
     while remaining := [pid for pid in pids(names) if pid != os.getpid()]:
         for pid in remaining:
-            _kill(pid, deadline)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        time.sleep(POLL_SECONDS)
         if time.monotonic() > deadline:
             raise ConnectorError(
                 f"processes {remaining} in {', '.join(names)} do not die: look at them with"
@@ -145,19 +147,6 @@ def kill_processes(names: Iterable[str]) -> None:
 def port_name(host: Host) -> str:
     """Return the switch's interface that a host's eth0 is joined to."""
     return f"p-{host.name}"
-
-
-def _kill(pid: int, deadline: float) -> None:
-    try:
-        handle = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    try:
-        with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(handle, signal.SIGKILL)
-        select.select([handle], [], [], max(0.0, deadline - time.monotonic()))
-    finally:
-        os.close(handle)
 
 
 def _network(pid: int) -> tuple[int, int] | None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
+import threading
 import traceback
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from select import POLLIN, poll
 from typing import NoReturn
 
@@ -24,7 +26,7 @@ def run(
     child = os.fork()
     if child == 0:
         _child(main, files)
-    end, events = os.pidfd_open(child), poll()
+    end, events = end_of(child), poll()
     events.register(end, POLLIN)
     if closed is not None:
         events.register(closed, POLLIN)
@@ -39,6 +41,22 @@ def run(
     if not has_ended:
         raise TimeoutError
     return code
+
+
+def end_of(child: int) -> int:
+    """Return a descriptor that becomes readable when a child has ended. The caller closes it."""
+    with suppress(AttributeError, OSError):  # Python or the kernel may lack it
+        return os.pidfd_open(child)
+    reading, writing = os.pipe()
+
+    def wait() -> None:
+        with suppress(OSError):  # the caller has stopped waiting
+            os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
+            os.write(writing, b"1")
+        os.close(writing)
+
+    threading.Thread(target=wait, daemon=True).start()
+    return reading
 
 
 def _child(main: Callable[[], None], files: Sequence[int]) -> NoReturn:

@@ -1,7 +1,8 @@
 """Signals that never reach the wrong process.
 
 Process ids are reused, so a process is identified by its id and its start time; and a pidfd makes
-sure that it is the same process when the signal is sent.
+sure that it is the same process when the signal is sent. Where Python or the kernel has no pidfds,
+the signal follows that check at once.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ def send(number: signal.Signals, pid: int, start: int, *, to_group: bool = False
     """
     try:
         handle = os.pidfd_open(pid)
-    except OSError:
-        return False
+    except (AttributeError, OSError):  # also if the process is gone
+        handle = None
     deadline, is_pending = time.monotonic() + EFFECT_SECONDS, False
     try:
         if not alive(pid, start):
@@ -66,14 +67,17 @@ def send(number: signal.Signals, pid: int, start: int, *, to_group: bool = False
     except ProcessLookupError:
         return False
     finally:
-        os.close(handle)
+        if handle is not None:
+            os.close(handle)
     return True
 
 
-def _signal(handle: int, pid: int, number: signal.Signals, to_group: bool) -> None:
+def _signal(handle: int | None, pid: int, number: signal.Signals, to_group: bool) -> None:
     # The group keeps its leader's id from reuse, and has been checked just before.
     if to_group:
         os.killpg(pid, number)
+    elif handle is None:
+        os.kill(pid, number)
     else:
         signal.pidfd_send_signal(handle, number)
 
