@@ -12,8 +12,22 @@ from cgroups.hierarchy import GroupError, Hierarchy
 
 
 class Signals(Hierarchy):
-    def __init__(self, root: Path = Path("/run/faultline-cpu")) -> None:
-        super().__init__(root)
+    """Raises GroupError if another user has made the folder of this user's groups."""
+
+    def __init__(self, root: Path | None = None) -> None:
+        own = f"/tmp/faultline-cpu-{os.geteuid()}"  # noqa: S108 - its owner is checked
+        super().__init__(root or Path("/run/faultline-cpu" if os.access("/run", os.W_OK) else own))
+        self._require_own()
+
+    def create(self, group: str) -> Path:
+        self.root.mkdir(mode=0o700, exist_ok=True)
+        self._require_own()
+        return super().create(group)
+
+    def _require_own(self) -> None:
+        with suppress(FileNotFoundError):
+            if self.root.lstat().st_uid != os.geteuid():
+                raise GroupError(f"{self.root}: belongs to another user: have it removed")
 
     def limit(self, group: str) -> float | None:
         return slowing.limit(self.path(group))

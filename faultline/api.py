@@ -20,6 +20,7 @@ from faultline.tasks.jobs import JobCommands
 from faultline.tasks.results import ResultCommands
 from faultline.tasks.studies import StudyCommands
 from provision.build.cache import IN_CHECKOUT, PACKAGES
+from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
@@ -67,10 +68,13 @@ class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCom
                 "in a coroutine, others would come along: begin the loop in the block:"
                 f" with cluster.inside({host!r}): asyncio.run(...)"
             )
-        if hosts.cluster.connection != "netns":
+        if not abilities(hosts).is_local:
             raise Error(f"{host} is another machine: run the program there, by ssh")
         if host not in self.addresses:
             raise Error(f"no host {host!r}: there are {', '.join(self.addresses)}")
+        if not abilities(hosts).has_namespace:  # all hosts are in this program's network
+            yield
+            return
         namespace = NAMESPACES / hosts.namespace(hosts.host(host))
         command_process.start()  # not inside the host
         with ExitStack() as stack:

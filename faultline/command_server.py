@@ -26,7 +26,7 @@ from faultline.faults.host import forks
 from faultline.tasks.command import Command
 from provision import output
 from provision.build.cache import IN_CHECKOUT
-from provision.connect.netns import NetnsConnector
+from provision.connect.loopback import LoopbackConnector
 from provision.exit_codes import UsageError, exit_code
 
 #: Modules of faults, which have to be fast. A fork of a thread must not import anything: another
@@ -91,7 +91,7 @@ class Server:
                         os.close(int(name))
             os.environ.clear()
             os.environ.update(environment)
-            NetnsConnector.shortcut = staticmethod(host_here.run)
+            LoopbackConnector.shortcut = staticmethod(host_here.run)
             _run(command, words)
         for sent in (out, errors, folder):
             os.close(sent)

@@ -104,10 +104,10 @@ def _init_inside(
 
 
 @contextmanager
-def guarded(hosts: Mapping[str, str]) -> Iterator[None]:
+def guarded(reasons: Mapping[str, str]) -> Iterator[None]:
     """Refuse connections to hosts by Python's sockets outside: they would leave this machine.
 
-    ``hosts`` has the names by address.
+    ``reasons`` has the error's message for each address.
     """
     home = os.stat("/proc/self/ns/net").st_ino
     if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
@@ -115,10 +115,8 @@ def guarded(hosts: Mapping[str, str]) -> Iterator[None]:
         return
 
     def connect(self: socket.socket, address: Any) -> None:
-        if isinstance(address, tuple) and address[0] in hosts and _network(self) in (None, home):
-            name = hosts[address[0]]
-            reason = f"{address[0]} is {name}: connect in `with cluster.inside({name!r}):`"
-            raise OSError(errno.ENETUNREACH, reason)
+        if isinstance(address, tuple) and address[0] in reasons and _network(self) in (None, home):
+            raise OSError(errno.ENETUNREACH, reasons[address[0]])
         super(socket.socket, self).connect(address)
 
     socket.socket.connect = connect  # type: ignore[method-assign, assignment]

@@ -46,6 +46,7 @@ class Request(NamedTuple):
     counting: bool
     job: str
     targets: list[str]
+    cuts: list[str]
     probe_seconds: float
     checks: list[str]
     every: float
@@ -54,7 +55,9 @@ class Request(NamedTuple):
 class Observer:
     def __init__(self, request: Request) -> None:
         self._request, self._folder = request, Path(request.folder)
-        self._user = pwd.getpwnam(request.user)
+        # "root" is a cluster's only user, who may be any.
+        account = pwd.getpwnam(request.user) if request.user != "root" else None
+        self._uid, self._gid = account[2:4] if account else (os.getuid(), os.getgid())
         self._read = {log: log.stat().st_size for log in self._logs()}
         # Read supervisord's log from its beginning, to count all restarts.
         self._read[self._folder / "log/supervisord.log"] = 0
@@ -65,7 +68,7 @@ class Observer:
         request, processes, state = self._request, self._processes(), self._state()
         again_at = time.time() + BETWEEN_SECONDS
         with self._as_worker():
-            reaches = probe(request.targets, request.probe_seconds)
+            reaches = probe(request.targets, request.probe_seconds, *request.cuts)
         if (earlier := state["job"]) and not earlier["published"]:
             # Hosts are not read at the same moment. A split is missing on a replica only if its
             # later reading lacks what the earlier one of another has.
@@ -94,13 +97,13 @@ class Observer:
 
     @contextmanager
     def _as_worker(self) -> Iterator[None]:
-        os.setegid(self._user.pw_gid)
-        os.seteuid(self._user.pw_uid)
+        os.setegid(self._gid)
+        os.seteuid(self._uid)
         try:
             yield
         finally:
-            os.seteuid(0)
-            os.setegid(0)
+            os.seteuid(os.getuid())
+            os.setegid(os.getgid())
 
     def _processes(self) -> list[dict[str, Any]]:
         """Return supervisord's records, each with its "usage"; [] while it does not answer."""
@@ -148,7 +151,7 @@ class Observer:
         if not hasattr(fork_client, "begin"):  # an earlier version
             return b""
         words = ["state", "--config", str(config), "--job", self._request.job]
-        identity = fork_client.identity(self._user.pw_uid, sys.prefix)
+        identity = fork_client.identity(self._uid, sys.prefix)
         reading, writing = os.pipe()
         with open(reading, "rb") as answer:
             with open(writing, "wb"), open(os.devnull, "r+b") as null:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 import tempfile
@@ -14,22 +15,28 @@ import toml
 
 from faultline.api import Cluster
 from faultline.tasks.command import Error
-from provision import own_namespaces
+from provision import own_namespaces, placement, system_programs
 
 ENDING = (signal.SIGINT, signal.SIGTERM)
 
 
 def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
-    """Write the inventory of a cluster of namespaces, with these tables in addition."""
+    """Write the inventory of a cluster on this machine, with these tables in addition."""
     rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
-    cluster = {"name": name, "connection": "netns"}
+    cluster = {"name": name}
     path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}))
+
+
+def enter_place_of_hosts() -> None:
+    """Continue in an ordinary user's own namespaces, if new clusters will be there."""
+    if os.geteuid() != 0 and system_programs.is_linux() and not placement.obstacle():
+        own_namespaces.enter_unless_root()
 
 
 @contextmanager
 def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[Path]:
     """Provision such a cluster, yield its inventory, and destroy it at the end. Raises Error."""
-    own_namespaces.enter_unless_root()
+    enter_place_of_hosts()
     with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
         inventory = Path(folder) / "inventory.toml"
         runs = {"folder": f"{folder}/runs"}

@@ -20,9 +20,11 @@ from faultline.host_network import guarded
 from faultline.own_cluster import destroy
 from faultline.tasks.command import Error
 from provision import own_namespaces
+from provision.connect.factory import abilities
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory
+from provision.placement import astray
 
 #: Last lines of each program's log that a report has.
 LOG_LINES = 20
@@ -110,16 +112,26 @@ def session_cluster(path: Path | None) -> Iterator[SessionCluster]:
         kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         if kills:  # `timeout 600 pytest` sends it: end as after Ctrl-C
             signal.signal(signal.SIGTERM, signal.default_int_handler)
-        names = {address: name for name, address in session.cluster.addresses.items()}
+        reasons = _outside(inventory)
         try:
             session.cluster.provision()
-            with guarded(names) if inventory.cluster.connection == "netns" else nullcontext():
+            with guarded(reasons) if reasons else nullcontext():
                 yield session
         finally:
             if not stays:
                 destroy(inventory.path, inventory.cluster.name)
             if kills:
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _outside(inventory: Inventory) -> dict[str, str]:
+    """Return the hosts' addresses that lead off this machine, each with what to do."""
+    if not abilities(inventory).has_namespace:
+        return {address: astray(inventory, address) for address in inventory.cluster.written}
+    return {
+        address: f"{address} is {name}: connect in `with cluster.inside({name!r}):`"
+        for name, address in ((host.name, host.address) for host in inventory.hosts)
+    }
 
 
 def _exists(cluster: Cluster, inventory: Inventory) -> bool:

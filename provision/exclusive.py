@@ -14,8 +14,9 @@ import time
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager, suppress
 
-from provision import own_namespaces
+from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
+from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.exit_codes import CommandError
 from provision.inventory.model import Host
@@ -48,10 +49,10 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
     """Lock these hosts for this run; hosts that cannot be reached are left out.
 
     The lock is held by a command on the host, which ends with the connection. Raises
-    ProvisionError, which names the holder of the lock. Namespaces are on this machine:
+    ProvisionError, which names the holder of the lock. For hosts on this machine
     `cluster_lock` is enough.
     """
-    if cluster.inventory.cluster.connection == "netns":
+    if abilities(cluster.inventory).is_local:
         yield
         return
     label = cluster.inventory.cluster.name
@@ -101,6 +102,9 @@ def cluster_lock(cluster: str) -> Iterator[None]:
     leaves no file. A killed run may leave a forked child that has not yet started its program, and
     holds the name until it does. So this tries for ENDING_SECONDS.
     """
+    if not system_programs.is_linux():  # hosts are other machines, with locks of their own
+        yield
+        return
     with socket.socket(socket.AF_UNIX) as unix_socket:
         deadline = time.monotonic() + ENDING_SECONDS
         while not _bound(unix_socket, f"\0faultline/{own_namespaces.owner()}{cluster}"):

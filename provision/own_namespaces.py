@@ -72,7 +72,10 @@ class NoNamespaces(CommandError):
 @cache
 def is_only_user() -> bool:
     """Return True if this process is root where no other user exists, as in these namespaces."""
-    lines = Path("/proc/self/uid_map").read_text().splitlines()
+    try:
+        lines = Path("/proc/self/uid_map").read_text().splitlines()
+    except FileNotFoundError:  # this system has no user namespaces
+        return False
     return os.geteuid() == 0 and [line.split()[2] for line in lines] == ["1"]
 
 
@@ -89,7 +92,9 @@ def folder() -> Path:
 
 
 def owner() -> str:
-    """Return the number of the user who is root here, and a slash; "" for the machine's root."""
+    """Return this user's number on the machine, and a slash; "" for the machine's root."""
+    if os.geteuid() != 0:
+        return f"{os.geteuid()}/"
     return f"{Path('/proc/self/uid_map').read_text().split()[1]}/" if is_only_user() else ""
 
 
@@ -181,13 +186,19 @@ def _holder(own: Path) -> int:
 
 def _refusal(reason: str) -> NoNamespaces:
     return NoNamespaces(
-        f"without root, hosts need namespaces of your own: {reason}: {remedy()}. Or use hosts over"
-        f" SSH, or type:\n{sudo_command()}"
+        f"without root, hosts need namespaces of your own: {reason}: {remedy()}. Or write"
+        f' connection = "auto", use hosts over SSH, or type:\n{sudo_command()}'
     )
 
 
 def remedy() -> str:
     """Return what lets ordinary users make namespaces on this machine."""
+    engine = "if this is a container, its engine may forbid namespaces: docs/hosts.md has the flags"
+    return forbidding_setting() or engine
+
+
+def forbidding_setting() -> str:
+    """Return a sentence about a setting that forbids user namespaces; "" if there is none."""
     for name, forbids, allows in SETTINGS:
         with suppress(OSError):
             if Path("/proc/sys", *name.split(".")).read_text().strip() == forbids:
@@ -195,7 +206,7 @@ def remedy() -> str:
                     "this machine keeps ordinary users from making namespaces; an administrator"
                     f" can allow it: sudo sysctl -w {name}={allows}"
                 )
-    return "if this is a container, its engine may forbid namespaces: docs/hosts.md has the flags"
+    return ""
 
 
 def _join(holder: int) -> None:

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from provision import rosters
-from provision.connect.hosts import Hosts
-from provision.connect.netns import NAMESPACES, missing_capabilities
+from provision import placement, rosters
+from provision.connect.factory import abilities
+from provision.connect.hosts import Hosts, divided
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
 from provision.host import namespaces
 from provision.host.actions import PreconditionError
@@ -40,11 +40,16 @@ def provision(
     tallies = {host.name: Tally() for host in hosts}
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         run = _Provisioning(cluster, options, reporter)
-        if inventory.cluster.connection == "netns":
+        if note := placement.note(inventory):
+            reporter.note(note)
+        if abilities(inventory).is_local:
             run.prepare_machine(hosts[0], tallies[hosts[0].name])
+        if abilities(inventory).has_namespace:
             _namespaces(inventory, hosts, options, reporter, tallies)
         with exclusive_hosts(cluster, hosts):
             secrets, facts = run.prepare(hosts, tallies)
+            if inventory.cluster.counting and inventory.redis.replication == "wait":
+                run.require_one_release(facts, tallies)
             run.note_orphans(facts)
             run.on_each(
                 lambda host: run.apply(host, facts[host.name], secrets, tallies[host.name]),
@@ -82,9 +87,13 @@ class _Provisioning:
         `host` is the first of them, which counts this. Raises ProvisionError, ConnectorError.
         """
         connector = self.cluster.connector(host)
-        if not self.options.check and (missing := missing_capabilities()):
+        makes_namespaces = connector.has_namespace and not self.options.check
+        if makes_namespaces and (missing := placement.missing_capabilities()):
             flags = " ".join(f"--cap-add {name}" for name in missing)
-            raise ProvisionError(f"this container's root may not make hosts: start it with {flags}")
+            raise ProvisionError(
+                f"this container's root may not make namespaces: start it with {flags}, or write"
+                ' connection = "auto" for plain processes'
+            )
         facts = gather(connector, machine_facts(self.inventory), outside=True)
         plan = Plan(connector, lambda: facts, "", self.options, self.reporter)
         try:
@@ -94,12 +103,9 @@ class _Provisioning:
 
     def facts(self, host: Host) -> Facts:
         # Without its namespace (--check, --limit) a host can still have files and processes.
-        outside = (
-            self.inventory.cluster.connection == "netns"
-            and not (NAMESPACES / self.inventory.namespace(host)).exists()
-        )
+        connector = self.cluster.connector(host)
         commands = host_facts(self.inventory, host, managed_paths(self.inventory, host))
-        return gather(self.cluster.connector(host), commands, outside=outside)
+        return gather(connector, commands, outside=connector.lacks_network)
 
     def prepare(
         self, hosts: list[Host], tallies: dict[str, Tally]
@@ -123,6 +129,37 @@ class _Provisioning:
                 " inventory if it was never provisioned or is gone for good"
             )
         return Secrets(hashes, lambda user, digest: self._fetch(all_facts, user, digest)), facts
+
+    def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, Tally]) -> None:
+        """Raise ProvisionError if servers that copy each other's data differ in their release.
+
+        A replica cannot read the copy of a newer primary, and asks for it again for ever. Hosts
+        without a server get their packages first, and new `facts`.
+        """
+
+        def install(host: Host) -> Facts:
+            known = facts[host.name]
+            plan = Plan(
+                self.cluster.connector(host), lambda: known, "", self.options, self.reporter
+            )
+            plan.apply([Stage(software, step="system packages")], known, tallies[host.name])
+            return self.facts(host)
+
+        if not self.options.check:
+            bare = [self.inventory.host(name) for name in facts if not facts[name].server]
+            installed = self.on_each(install, bare, tallies)
+            for host in bare:
+                del facts[host.name]
+            facts |= installed
+        others = [host for host in self.inventory.hosts if host.name not in tallies]
+        answers = self._in_order(facts | divided(self.cluster.each(self.facts, others))[0])
+        releases = {name: one.server_version for name, one in answers.items() if one.server}
+        if len(set(releases.values())) > 1:
+            named = ", ".join(f"{name} has {release}" for name, release in releases.items())
+            raise ProvisionError(
+                f'replication = "wait" needs one release of Redis on all hosts, but {named}:'
+                " install the same on each, and name it by [redis] server"
+            )
 
     def note_orphans(self, facts: dict[str, Facts]) -> None:
         """Report orphans, which rosters list and the inventory does not: they continue to run."""

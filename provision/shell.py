@@ -6,16 +6,17 @@ import os
 import subprocess
 import sys
 
-from provision.connect.netns import NAMESPACES
+from provision.connect.factory import abilities, connect
 from provision.exit_codes import UsageError
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
 from provision.output import print_json
+from provision.placement import astray
 
 
 def run(inventory_path: Typed, *, command_line: str, host: Typed, as_json: bool) -> int:
     """Return the exit code of a command line; without `as_json` it replaces this process."""
-    words = [*_enter(inventory_path, host), "sh", "-c", command_line]
+    words = [*_enter(inventory_path, host, command_line), "sh", "-c", command_line]
     if not as_json:
         return _replace(words)
     done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
@@ -30,20 +31,22 @@ def shell(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
     return _replace(words)
 
 
-def _enter(inventory_path: Typed, host: Typed) -> list[str]:
+def _enter(inventory_path: Typed, host: Typed, command_line: str = "") -> list[str]:
     """Enter the place of the hosts. Return the words before a command in a host's network."""
     inventory = open_inventory(inventory_path)
-    if inventory.cluster.connection != "netns":
+    if not abilities(inventory).is_local:
         raise UsageError("the hosts of this inventory are other machines: use ssh")
+    if reason := astray(inventory, command_line):
+        raise UsageError(reason)
     if not host:
         return []
     try:
-        path = NAMESPACES / inventory.namespace(inventory.host(host))
+        connector = connect(inventory, inventory.host(host))
     except KeyError as error:
         raise UsageError(f"--host: {error.args[0]}") from None
-    if not path.exists():
+    if connector.lacks_network:
         raise UsageError(f"--host {host}: it is not there yet: run fab provision")
-    return ["nsenter", f"--net={path}", "--"]
+    return connector.enter()
 
 
 def _replace(words: list[str]) -> int:

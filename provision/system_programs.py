@@ -5,9 +5,12 @@ syntax of Python 3.6, which reads some annotations only as strings.
 """
 
 import argparse
+import os
 import re
+import shlex
 import subprocess
 import sys
+from functools import lru_cache
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -15,12 +18,19 @@ if TYPE_CHECKING:
 
 #: The folders in which hosts look for programs.
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-#: A shell command that prints the path of the system's Python, if there is one from 3.11 on. The
-#: workers' user must be able to run it, which is often impossible for one below a home folder.
-PYTHON = (
-    "for p in /usr/bin/python3 /usr/bin/python3.1[1-9]; do"
-    " case $($p -V 2>&1) in 'Python 3.1'[1-9].*) echo $p; break ;; esac; done"
-)
+#: The system's Pythons, as a shell finds them.
+PYTHONS = " ".join(f"{bin}/python3 {bin}/python3.1[1-9]" for bin in ("/usr/bin", "/usr/local/bin"))
+#: Runs a program as a user without any rights.
+NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
+#: Makes what hosts in namespaces consist of, as far as its programs are installed. Nothing stays.
+TRIAL = """
+[ -w /var/lib ] || [ -n "$1" ] || { echo /var/lib is read-only >&2; exit 1; }
+unshare $1 --mount --net sh -ec '
+    mount -n -t tmpfs tmpfs /run
+    ! command -v ip || { ip link add type veth; ip link add type bridge; }
+    ! command -v iptables || iptables -w -A INPUT -j DROP'
+"""
+AS_USER = "--user --map-root-user --pid --fork --mount-proc"
 #: The beginnings of commands that install packages, by the machine's package manager.
 INSTALL = {
     "apt-get": "apt-get install",
@@ -38,20 +48,25 @@ def _table(text: str) -> "dict[str, tuple[str, ...]]":
 
 
 #: The programs that every host needs, and the package with each in the order of INSTALL.
-HOST = _table("""
+EVERY = _table("""
     redis-server  redis-server    valkey           valkey      valkey
     python3       python3         python3          python      python3
     python3.11    python3.11      python3.12       python      python311
+    flock         util-linux      util-linux       util-linux  util-linux
+    find          findutils       findutils        findutils   findutils
+""")
+#: Those of hosts with a firewall, and of hosts with users of their own.
+FIREWALL = _table("""
     iptables      iptables        iptables-nft     iptables    iptables
     ip            iproute2        iproute          iproute2    iproute2
-    ss            iproute2        iproute          iproute2    iproute2
-    flock         util-linux      util-linux       util-linux  util-linux
     nsenter       util-linux      util-linux       util-linux  util-linux
+""")
+USERS = _table("""
     runuser       util-linux      util-linux       util-linux  util-linux
     setsid        util-linux      util-linux       util-linux  util-linux
-    find          findutils       findutils        findutils   findutils
     useradd       passwd          shadow-utils     shadow      shadow
 """)
+HOST = {**EVERY, **FIREWALL, **USERS}
 #: What some commands need. PYTHON stands for the name of the system's Python, such as python3.
 OTHERS = _table("""
     venv          PYTHON-venv     python3          python      python3
@@ -61,17 +76,8 @@ OTHERS = _table("""
     ssh           openssh-client  openssh-clients  openssh     openssh-clients
     bwrap         bubblewrap      bubblewrap       bubblewrap  bubblewrap
 """)
-#: A shell command that prints the path of the system's Redis, which some systems have as Valkey.
-REDIS = "command -v redis-server || command -v valkey-server"
-#: Shell commands that fail if something is missing. For others, it is the program of that name.
-_TESTS = {
-    "redis-server": REDIS,
-    # A missing Python is not an old one too.
-    "python3.11": f'! command -v python3 || [ -n "$({PYTHON})" ]',
-    "venv": f"$({PYTHON}) -c 'import ensurepip'",
-    "Python.h": f"ls $($({PYTHON}) -c"
-    " 'import sysconfig; print(sysconfig.get_path(\"include\"))')/Python.h",
-}
+#: Without these a cluster on this machine is slower, or has no namespaces.
+OPTIONAL = ("cc", "Python.h", *FIREWALL)
 #: A Redis for those who may not install packages, or whose system has an old one.
 CONDA_REDIS = (
     "get a Redis by `micromamba create -y -p DIR -c conda-forge redis-server`, and name it in the"
@@ -79,9 +85,94 @@ CONDA_REDIS = (
 )
 
 
-def missing_script(names: "Iterable[str]") -> str:
-    """Return a shell script that prints those of the programs that a machine lacks."""
-    tests = ((name, _TESTS.get(name, f"command -v {name}")) for name in names)
+def is_linux() -> bool:
+    try:
+        open("/proc/self/status").close()
+    except OSError:
+        return False
+    return True
+
+
+def python_word(first: "Iterable[str]" = ()) -> str:
+    """Return a shell word for the first CPython from 3.11 on: of these paths, then the system's.
+
+    Hosts' packages have no builds for free-threaded Pythons.
+    """
+    return (
+        f'"$(for p in {" ".join([*map(shlex.quote, first), PYTHONS])}; do case $("$p" -VV 2>&1) in'
+        ' *free-thread*|*PyPy*) ;; Python?3.1[1-9].*) echo "$p"; break ;; esac; done)"'
+    )
+
+
+def redis_word(last: "Iterable[str]" = ()) -> str:
+    """Return a shell word for the first Redis or Valkey from 7 on: the system's, then these paths.
+
+    If all are older, it is one of those.
+    """
+    paths = " ".join(
+        ['"$(command -v redis-server)" "$(command -v valkey-server)"', *map(shlex.quote, last)]
+    )
+    return (
+        f'"$(found=; for p in {paths}; do [ -x "$p" ] || continue; found=$p;'
+        ' case $("$p" --version 2>&1) in *v=[1-6].*) ;; *) break ;; esac; done; echo "$found")"'
+    )
+
+
+@lru_cache(maxsize=None)  # noqa: UP033 - as in Python 3.6
+def own_python(one_user: bool) -> "tuple[str, ...]":
+    """Return the Python that runs this program, if the users of hosts on this machine can."""
+    return _runnable([os.path.realpath(getattr(sys, "_base_executable", sys.executable))], one_user)
+
+
+@lru_cache(maxsize=None)  # noqa: UP033
+def own_servers(one_user: bool) -> "tuple[str, ...]":
+    """Return the Redis servers on this user's PATH or beside this Python that hosts can run."""
+    folders = [*os.get_exec_path(), os.path.join(sys.base_prefix, "bin")]
+    folders = [f for f in dict.fromkeys(folders) if os.path.isabs(f) and f not in PATH.split(":")]
+    names = ("redis-server", "valkey-server")
+    return _runnable([os.path.join(f, name) for f in folders for name in names], one_user)
+
+
+def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
+    """Return the programs that hosts' users can run: often not those below a home folder."""
+    return tuple(
+        path
+        for path in paths
+        if os.access(path, os.X_OK)
+        and (one_user or _output(f"{NOBODY} test -x {shlex.quote(path)} && echo yes"))
+    )
+
+
+def namespace_error(may_install: bool) -> str:
+    """Try network namespaces as this user, and return the error; "" if they work.
+
+    Missing programs are one, unless this user `may_install` them.
+    """
+    done = _run(TRIAL, "sh", AS_USER if os.geteuid() else "")
+    if done.returncode != 0:
+        return (done.stderr.decode(errors="replace").strip() or "their trial failed").split("\n")[0]
+    manager, *missing = _output(f'echo "$({MANAGER})"; {missing_script(FIREWALL)}').splitlines()
+    if missing and not (may_install and manager == "apt-get"):
+        return refusal(manager, missing)
+    return ""
+
+
+def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") -> str:
+    """Return a shell script that prints those of the programs that a machine lacks.
+
+    `python` and `redis` are shell words for these two.
+    """
+    python = python or python_word()
+    special = {
+        "redis-server": f"[ -n {redis or redis_word()} ]",
+        "python3": f"command -v python3 || [ -n {python} ]",
+        # A missing Python is not an old one too.
+        "python3.11": f"! command -v python3 || [ -n {python} ]",
+        "venv": f"{python} -c 'import ensurepip'",
+        "Python.h": f"{python} -c 'import sysconfig;"
+        ' open(sysconfig.get_path("include") + "/Python.h")\'',
+    }
+    tests = ((name, special.get(name, f"command -v {name}")) for name in names)
     return "; ".join(f"{{ {test}; }} >/dev/null 2>&1 || echo {name}" for name, test in tests)
 
 
@@ -104,6 +195,8 @@ def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> s
 def refusal(manager: str, names: "Collection[str]", python: str = "python3") -> str:
     """Return the message for a machine that lacks the programs."""
     text = f"missing: {', '.join(names)}: {remedy(manager, names, python)}"
+    if "python3.11" in names or "python3" in names:
+        text += '; or name a Python that all users can run: [cluster] python = "/PATH/python3"'
     return f"{text}; or {CONDA_REDIS}" if "redis-server" in names else text
 
 
@@ -112,17 +205,27 @@ def remedy_here(names: "Collection[str]") -> str:
     return remedy(_output(MANAGER).strip(), names)
 
 
+def _run(script: str, *words: str) -> "subprocess.CompletedProcess[bytes]":
+    return subprocess.run(  # noqa: UP022 - as in Python 3.6
+        ["/bin/sh", "-c", script, *words],
+        check=False,
+        env={"PATH": PATH},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    )
+
+
 def _output(script: str) -> str:
-    command = ["sh", "-c", script]
-    done = subprocess.run(command, check=False, env={"PATH": PATH}, stdout=subprocess.PIPE)
-    return done.stdout.decode()
+    return os.fsdecode(_run(script).stdout)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(
         description="Look for the programs that every host needs. If this machine lacks some, name"
         " them and the command that installs them.",
-        epilog="Exit codes: 0 nothing is missing, 1 something is, 2 wrong arguments.",
+        epilog="Exit codes: 0 a cluster can run, 1 it cannot, or there are --packages, 2 wrong"
+        " arguments.",
     )
     parser.add_argument(
         "program", nargs="*", metavar="PROGRAM", help=f"look for this too: {', '.join(OTHERS)}"
@@ -139,27 +242,33 @@ def main() -> int:
         help="only print the path of Python 3.11 or later",
     )
     options = parser.parse_args()
+    one_user = not _output(f"{NOBODY} echo yes")
+    python = python_word(own_python(one_user))
     if options.python:
-        python = _output(PYTHON)
-        sys.stdout.write(python)
-        return 0 if python else 1
-    names = [*HOST, *options.program]
+        found = _output(f"echo {python}").strip()
+        sys.stdout.buffer.write(os.fsencode(found))
+        return 0 if found else 1
+    names = [*EVERY, *([] if one_user else USERS), *options.program]
     for name in set(options.program) - set(OTHERS):
         parser.error(f"no program {name}: choose from {', '.join(OTHERS)}")
+    if not namespace_error(may_install=True):
+        names += FIREWALL
     if options.inventory:
         with open(options.inventory, encoding="utf-8") as file:
             if re.search(r"^\s*server\s*=", file.read(), re.MULTILINE):
                 names.remove("redis-server")
-    script = f'echo "$({MANAGER})"; echo "$({PYTHON})"; {missing_script(names)}'
-    manager, python, *missing = _output(script).splitlines()
-    if not missing:
-        return 0
-    python = python.rpartition("/")[2] or "python3"
-    if options.packages and manager:
+    script = missing_script(names, python, redis_word(own_servers(one_user)))
+    manager, python, *missing = _output(
+        f'echo "$({MANAGER})"; echo {python}; {script}'
+    ).splitlines()
+    # Debian names the packages of its default Python without a version.
+    is_default = not python or os.path.realpath(python) == os.path.realpath("/usr/bin/python3")
+    python = "python3" if is_default else python.rpartition("/")[2]
+    if missing and options.packages and manager:
         print(" ".join(packages(manager, missing, python)))
-    else:
+    elif missing:
         print(refusal(manager, missing, python))
-    return 1
+    return 1 if (missing if options.packages else set(missing) - set(OPTIONAL)) else 0
 
 
 if __name__ == "__main__":

@@ -27,7 +27,8 @@ from bench.suite.systems import SHOWN, RunResult, lines_digest, whole
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.host.supervisord.supervision import supervisorctl
-from provision.inventory.model import Host, load
+from provision.inventory.model import Host
+from provision.named_inventory import open_inventory
 
 #: The program in a checkout that reads a job's answer on a host.
 READER = "bench/suite/published_counts.py"
@@ -41,7 +42,7 @@ class Jobs:
 
     def __init__(self, bench: Bench, idle: int) -> None:
         self._bench = bench
-        self._inventory = load(bench.inventory)
+        self._inventory = open_inventory(str(bench.inventory), reaches_hosts=False)
         self._idle = idle
         self._fresh = False
         self._run_on_hosts(STOP)

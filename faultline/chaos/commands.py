@@ -24,11 +24,13 @@ from faultline.control.progress_bar import show_activity
 from faultline.control.runs.folder import HISTORY, VERDICT, RunError, RunFolders
 from faultline.control.runs.folder import Run as RecordedRun
 from faultline.experiments import text
+from faultline.faults.network import stalls
 from faultline.history import operation as history
 from faultline.history.judges import judge
 from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from provision.build.cache import version
+from provision.connect.factory import abilities
 from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Typed, count, duration, one_of
@@ -65,6 +67,8 @@ def chaos(
     first = count().option("--seed", seed) if seed else secrets.randbelow(10**6)
     times = count(1, 1000).option("--runs", runs)
     kinds = scenario.faults_of(inventory)
+    if "partition" in (faults or "").split(",") and "partition" not in kinds:
+        raise UsageError(f"--faults partition: {stalls.refusal(inventory)}")
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     draw = partial(
         scenario.draw,
@@ -83,10 +87,10 @@ def chaos(
     run_folders = RunFolders(inventory.runs.folder)
     written = _written(run_folders, schedule, replay, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
-    if counts and not inputs and inventory.cluster.connection != "netns":
+    if counts and not inputs and not abilities(inventory).is_local:
         raise UsageError("--input is missing: name files that all hosts have")
-    if written and schedule:
-        rehearse(inventory_path, written, schedule)
+    if written and (schedule or not abilities(inventory).has_firewall):
+        rehearse(inventory_path, written, schedule or str(replay))
     judgements, codes = [], []
     with tempfile.TemporaryDirectory(prefix="faultline-chaos-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)  # the workers read the text

@@ -25,6 +25,8 @@ import toml
 
 from faultline.faults.crash_worker import POINTS
 from faultline.faults.names import BREAKS, ENDS
+from faultline.faults.network import stalls
+from provision.connect.factory import abilities
 from provision.exit_codes import UsageError
 from provision.inventory.fields import nearest
 from provision.inventory.model import Inventory
@@ -88,7 +90,8 @@ def _for(rng: random.Random) -> str:
 
 def _partition(rng: random.Random, inventory: Inventory) -> str:
     host = rng.choice(inventory.hosts).name
-    cut = rng.choice((f"--isolate {host}", "--ring", "--loss 30", "--rate 1mbit"))
+    of_packets = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
+    cut = rng.choice((f"--isolate {host}", "--ring", *of_packets))
     return f"partition {cut} {_for(rng)}"
 
 
@@ -117,6 +120,8 @@ def faults_of(inventory: Inventory) -> dict[str, list[Draw]]:
     faults = FAULTS if inventory.cluster.counting else {"partition": _partition}
     tables = [faults, *[OWN_FAULTS] * bool(inventory.programs)]
     names = dict.fromkeys(name for table in tables for name in table)
+    if stalls.refusal(inventory):
+        del names["partition"]
     return {name: [table[name] for table in tables if name in table] for name in names}
 
 

@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import BinaryIO
 
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, Result
-from provision.connect.netns import NetnsConnector
+from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Inventory
 from provision.unnamed_file import unnamed_file
 from wc.cli import fork_client
@@ -68,11 +68,12 @@ def _begun(
 ) -> Iterator[socket.socket]:
     """Begin a command with these files as standard input, output and error, and yield its server.
     The command is killed at the end of the context, and when the connector closes."""
-    if not isinstance(connector, NetnsConnector):
+    if not isinstance(connector, LoopbackConnector):
         raise NoServer
     folder = inventory.folder(connector.host)
     try:
-        user = pwd.getpwnam(inventory.worker_user).pw_uid
+        name = inventory.worker_user
+        user = os.getuid() if name == "root" else pwd.getpwnam(name).pw_uid
     except KeyError:
         raise NoServer from None
     line = [words[0], "--config", f"{folder}/etc/wc.json", *words[1:]]

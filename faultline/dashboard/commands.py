@@ -15,6 +15,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from provision import own_namespaces
+from provision.connect.factory import abilities
 from provision.exit_codes import DONE, CommandError, UsageError
 from provision.inventory.units import Typed, count
 from provision.named_inventory import open_inventory
@@ -30,7 +31,7 @@ def dashboard(
 ) -> int:
     number = count(0, 65535).option("--port", port)
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
-    if open_page and inventory.cluster.connection == "netns":
+    if open_page and abilities(inventory).has_namespace:
         own_namespaces.require()
     token = _token(token_file) if token_file else secrets.token_urlsafe(16)
     try:

@@ -20,7 +20,7 @@ from faultline.experiments.figures import Result, answer
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.running import answers, run, stored
-from provision import own_namespaces
+from faultline.own_cluster import enter_place_of_hosts
 from provision.exit_codes import DONE, FAILED, UNKNOWN, CommandError, UsageError
 from provision.inventory.units import Typed, count
 from provision.output import print_answer, print_json, print_text
@@ -112,7 +112,7 @@ def _run(
     """
     number = count(1, 1000).option("--runs", runs) if runs else QUICK_RUNS if quick else FULL_RUNS
     start = count().option("--seed", seed)
-    own_namespaces.enter_unless_root()
+    enter_place_of_hosts()
     folder.mkdir(parents=True, exist_ok=True)
     results, failed = [], {}
     with _lab(quick=quick) as lab, show_activity() as show:

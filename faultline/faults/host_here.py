@@ -15,20 +15,21 @@ from pathlib import Path
 
 from faultline.faults.host import forks, own_modules
 from provision.connect.contract import ENVIRONMENT, CommandTimedOut, RawResult
-from provision.connect.netns import NAMESPACES, NetnsConnector, enter
+from provision.connect.loopback import LoopbackConnector
+from provision.connect.netns import enter
 from provision.unnamed_file import unnamed_file
 
 
 def run(
-    connector: NetnsConnector,
+    connector: LoopbackConnector,
     command: str,
     user: str | None,
     stdin: bytes | None,
     timeout: float | None,
 ) -> RawResult | None:
     """Return the result of a command; None if a shell has to run it. Raises ConnectorError."""
-    words, namespace = own_modules.words(command), NAMESPACES / connector.namespace
-    if not (words and namespace.exists() and Path(command.split(maxsplit=1)[0]).exists()):
+    words = own_modules.words(command)
+    if not words or connector.lacks_network or not Path(command.split(maxsplit=1)[0]).exists():
         return None
 
     # Not in the fork: other threads of this process may have the locks of the C library.
@@ -36,7 +37,8 @@ def run(
     groups = os.getgrouplist(account.pw_name, account.pw_gid) if account else []
 
     def main() -> None:
-        enter(namespace)
+        if connector.network:
+            enter(connector.network)
         os.chdir("/")
         os.environ.clear()
         os.environ.update(ENVIRONMENT)

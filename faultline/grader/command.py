@@ -12,7 +12,7 @@ from faultline.grader import sandbox
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
 from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
-from provision import system_programs
+from provision import placement, system_programs
 from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
 from provision.inventory.units import Typed, count, duration, one_of
 from provision.output import print_text, sudo_command
@@ -49,6 +49,8 @@ def grade_submissions(
         data=os.path.abspath(data) if data else "",
     )
     values = read_points(points, kinds) if points else {}
+    if not system_programs.is_linux():
+        raise UsageError("submissions run in namespaces, which only Linux has")
     # Runs often wait, for a restarted Redis or a time limit: as many as cores keep these busy.
     parallel = count(1, 100).option("--jobs", jobs) if jobs else len(os.sched_getaffinity(0))
     _check_machine()
@@ -78,13 +80,16 @@ def _faults(lab: Typed, faults: Typed) -> tuple[str, ...]:
 
 def _check_machine() -> None:
     """Raises UsageError unless this machine can run submissions."""
-    if not find_spec("pandas"):
-        raise UsageError("solutions count with pandas: .venv/bin/pip install '.[labs]'")
-    if missing := [program for program in sandbox.PROGRAMS if not shutil.which(program)]:
-        fix = system_programs.remedy_here(missing)
-        raise UsageError(f"submissions need {', '.join(missing)}: {fix}")
     if os.geteuid() or is_only_user():
         raise UsageError(
             "submissions run as users of their own, which only the machine's root can make. Type:\n"
             + sudo_command()
         )
+    if missing := placement.missing_capabilities():
+        flags = " ".join(f"--cap-add {name}" for name in missing)
+        raise UsageError(f"submissions run in namespaces: start this container with {flags}")
+    if not find_spec("pandas"):
+        raise UsageError("solutions count with pandas: .venv/bin/pip install '.[labs]'")
+    if missing := [program for program in sandbox.PROGRAMS if not shutil.which(program)]:
+        fix = system_programs.remedy_here(missing)
+        raise UsageError(f"submissions need {', '.join(missing)}: {fix}")

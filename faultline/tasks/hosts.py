@@ -135,8 +135,8 @@ class HostCommands:
     ) -> None:
         """Run a program where this machine's hosts are, as root of them.
 
-        Without root, hosts and their files are in namespaces of your own, which other programs do
-        not see. Exit code: that of the program.
+        Without root, hosts in namespaces are in ones of your own, which other programs do not
+        see. Exit code: that of the program.
 
         Example: fab exec --host h1 ip address
         """

@@ -1,8 +1,8 @@
 """The contract of a connector, which reaches one host: run, stream, put, get.
 
-All other code is the same for a network namespace on this machine and for a host behind SSH. A kind
-of connection implements two things: to execute a script with bytes in and out, and to follow its
-output. The rest, error messages included, is here.
+A host is a network namespace, plain processes on this machine, or a machine behind SSH. A kind of
+connection implements two things: to execute a script with bytes in and out, and to follow its
+output. It also states what its hosts can do: other code asks that, never which kind it is.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import ClassVar
 
 from provision.exit_codes import CommandError
 from provision.inventory.model import Host
@@ -81,7 +83,18 @@ class RawResult:
 
 
 class Connector(ABC):
-    """Reaches one host as root. Several threads may use it at once, and any may call `close`."""
+    """Reaches one host as root. Several threads may use it at once, and any may call `close`.
+
+    Where a cluster has only one user, "root" means that user.
+    """
+
+    #: Hosts share this machine: its files, programs and memory.
+    is_local: ClassVar[bool] = False
+    #: Each host has a network stack of its own, whose packets can be dropped and delayed.
+    has_firewall: ClassVar[bool] = True
+    #: Provision makes a network namespace for each host. `network` is its file.
+    has_namespace: ClassVar[bool] = False
+    network: Path | None = None
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -100,6 +113,18 @@ class Connector(ABC):
     @abstractmethod
     def close(self) -> None:
         """End the connection and the commands that run through it. May be called twice."""
+
+    @property
+    def lacks_network(self) -> bool:
+        """True while the host's namespace is missing: commands can then run only `outside`."""
+        return self.network is not None and not self.network.exists()
+
+    def enter(self) -> list[str]:
+        """Return the words before a program of this machine that is to run in the host's network.
+
+        Raises ConnectionFailed.
+        """
+        raise ConnectionFailed(f"{self.host.name} is another machine: use ssh")
 
     def end(self) -> None:
         """Close the connection for good: later calls raise ConnectionFailed."""
@@ -166,7 +191,8 @@ class Connector(ABC):
         target = shlex.quote(path)
         temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")
         digest = hashlib.sha256(content).hexdigest()
-        own = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary} &&" if not user else ""
+        chown = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary}"
+        own = "" if user else f"{{ [ $(id -u) != 0 ] || {chown}; }} &&"
         command = f"""
 umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
 if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then

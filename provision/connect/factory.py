@@ -3,8 +3,16 @@
 from __future__ import annotations
 
 from provision.connect.contract import Connector
+from provision.connect.loopback import LoopbackConnector
 from provision.connect.netns import NetnsConnector
 from provision.inventory.model import Host, Inventory
+
+
+def abilities(inventory: Inventory) -> type[Connector]:
+    """Return the class of a cluster's connectors, which states what its hosts can do."""
+    if inventory.cluster.connection == "ssh":  # it has the defaults, and is slow to import
+        return Connector
+    return LoopbackConnector if inventory.cluster.connection == "loopback" else NetnsConnector
 
 
 def connect(inventory: Inventory, host: Host) -> Connector:
@@ -12,9 +20,10 @@ def connect(inventory: Inventory, host: Host) -> Connector:
 
     That use may raise ConnectionFailed; for namespaces without root this function raises it.
     """
-    if inventory.cluster.connection == "netns":
+    if abilities(inventory).has_namespace:
         return NetnsConnector(host, inventory.namespace(host))
-    # Imported here, because commands on namespaces do not need it.
+    if abilities(inventory).is_local:
+        return LoopbackConnector(host)
     from provision.connect.ssh import SshConnector  # noqa: PLC0415
 
     return SshConnector(host, inventory.cluster.known_hosts)

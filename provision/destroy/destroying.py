@@ -13,14 +13,15 @@ from shlex import quote
 
 from provision import rosters
 from provision.connect.contract import OUTPUT_CHARACTERS
+from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
-from provision.connect.netns import NAMESPACES
 from provision.destroy import removal
 from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.exit_codes import CommandError
 from provision.host import facts, namespaces
 from provision.host.layout import ROSTER
 from provision.host.operations import MACHINE_LOCK
+from provision.host.server_commands import python
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
 from provision.report import Reporter, Tally
@@ -64,9 +65,9 @@ def _orphans(inventory: Inventory) -> list[Host]:
 
         def read(host: Host) -> str:
             command = f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER} 2>/dev/null"
-            outside = _outside(inventory, host)
-            done = cluster.connector(host).run(
-                command, check=False, outside=outside, timeout=ROSTER_SECONDS
+            connector = cluster.connector(host)
+            done = connector.run(
+                command, check=False, outside=connector.lacks_network, timeout=ROSTER_SECONDS
             )
             return done.stdout
 
@@ -88,18 +89,8 @@ def _update_rosters(inventory: Inventory, names: bytes) -> None:
         cluster.each(write)
 
 
-def _outside(inventory: Inventory, host: Host) -> bool:
-    """Return True if the host's namespace is missing: commands then run outside it.
-
-    The host's folder may still exist.
-    """
-    netns = inventory.cluster.connection == "netns"
-    return netns and not (NAMESPACES / inventory.namespace(host)).exists()
-
-
 def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, Tally]:
     tallies = {host.name: Tally() for host in hosts}
-    netns = inventory.cluster.connection == "netns"
     listed = {host.name for host in inventory.hosts}
     orphans = [host for host in hosts if host.name not in listed]
     extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
@@ -107,7 +98,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
 
         def work(host: Host) -> None:
             name, connector = host.name, cluster.connector(host)
-            outside = _outside(inventory, host)
+            outside = connector.lacks_network  # its folder may still exist
             users = [inventory.worker_user, inventory.redis_user]
             fill = removal.values(inventory, host)
 
@@ -128,15 +119,15 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                         " destroy again"
                     )
 
-            end = supervision.terminate(fill["folder"], users, now=True)
+            end = supervision.terminate(python(inventory), fill["folder"], users, now=True)
             folders = removal.FOLDERS.format(**fill)
             step("check that provision made its folder", removal.REQUIRE_OURS.format(**fill))
             try:
                 step("end its faults", removal.END_FAULTS.format(**fill))
             except NotRemoved:
-                # For a namespace the next steps end the faults too: its network rules go with it,
-                # and limits go with their processes and control groups.
-                if not netns:
+                # On this machine the next steps end the faults too: cuts go with the namespace or
+                # the folder, and limits go with their processes and control groups.
+                if not connector.is_local:
                     raise
             step("remove its unit", removal.UNIT.format(**fill))
             step("end its processes", end.command, end.stdin)
@@ -149,7 +140,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
             if isinstance(result, Exception):
                 tallies[name].fail(result)
                 reporter.event(name, "failed", str(result).removeprefix(f"{name}: "))
-    if netns:
+    if abilities(inventory).has_namespace:
         _namespaces(inventory, hosts, reporter, tallies)
     return tallies
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 from shlex import quote
 
 from provision.host.fact_commands import OURS
-from provision.host.layout import MARK, unit_name, unit_path, user_comment
+from provision.host.layout import unit_name, unit_path, user_comment
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
+from provision.placement import MARK
 
 CHANGED = "removed: "
 NOT_OURS = "has no {mark} in it: provision did not make it, and it is left as it is"
@@ -77,7 +78,7 @@ for user in {users}; do
     fi
 done
 # A killed installation of packages leaves this file, which keeps services from starting.
-if grep -qs faultline /usr/sbin/policy-rc.d; then
+if [ -w /usr/sbin ] && grep -qs faultline /usr/sbin/policy-rc.d; then
     rm -f /usr/sbin/policy-rc.d
     echo '{changed}/usr/sbin/policy-rc.d'
 fi

@@ -17,11 +17,11 @@ from typing import Any
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
-from provision import own_namespaces
+from provision import own_namespaces, placement
 from provision.build import extension
 from provision.connect.contract import ENVIRONMENT, CommandFailed, Connector, ConnectorError
+from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
-from provision.connect.netns import missing_capabilities
 from provision.doctor.leftovers import leftovers
 from provision.doctor.trials import (
     CGROUPS,
@@ -30,14 +30,14 @@ from provision.doctor.trials import (
     namespaces,
     raft_trials,
 )
-from provision.host.fact_commands import PYTHON, machine_facts
+from provision.host import server_commands
+from provision.host.fact_commands import machine_facts, needed_programs
 from provision.host.facts import Facts, version
 from provision.host.site import REDIS_AT_LEAST, dotted
 from provision.host.supervisord.supervision import faults_program
 from provision.inventory.model import Host, Inventory
-from provision.inventory.schema import DEFAULT_DATA
 from provision.output import sudo_command
-from provision.system_programs import CONDA_REDIS, HOST, remedy
+from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
@@ -63,23 +63,25 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
     """Yield all findings about this machine, and about the hosts if these are other machines."""
     yield from _python(sys.version_info[:3])
     yield from _compiled_kernel()
-    if inventory.cluster.connection == "ssh":
-        yield from _on_hosts(inventory, _host)
-    else:
+    if abilities(inventory).is_local:
         yield from _this_machine(inventory)
-    yield from _leftovers(inventory)
-    if inventory.cluster.connection == "ssh" or os.geteuid() == 0:
+    else:
+        yield from _on_hosts(inventory, _host)
+    if is_linux():
+        yield from _leftovers(inventory)
+    if not abilities(inventory).has_namespace or os.geteuid() == 0:
         yield from _faults(inventory)
 
 
 def _this_machine(inventory: Inventory) -> Iterator[Finding]:
-    """Yield findings about what this machine needs for hosts as namespaces."""
-    yield from _root()
+    """Yield findings about what this machine needs for its hosts."""
+    has_namespace, data = abilities(inventory).has_namespace, inventory.hosts[0].data
+    yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _programs(inventory, _run_here)
     yield from _try(raft_trials(inventory), _run_here)
-    yield from _disk(_run_here(_space(DEFAULT_DATA))[1], DEFAULT_DATA)
+    yield from _disk(_run_here(_space(data))[1], data)
     yield from _cgroups()
-    if os.geteuid() == 0:
+    if has_namespace and os.geteuid() == 0:
         trials, remove = namespaces(secrets.token_hex(3))
         try:
             yield from _try((*trials, *PARTITIONS), _run_here)
@@ -96,7 +98,7 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
         return done.exit_code, done.stdout if done.exit_code == 0 else done.stderr
 
     findings = [Finding(OK, "ssh", "answers, and commands run as root")]
-    if python := version(run(f"{PYTHON} -V")[1]):
+    if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         findings += _python(python)
     findings += _programs(inventory, run)
     findings += _try(raft_trials(inventory), run)
@@ -168,22 +170,29 @@ def _finding(
 
 def _root() -> Iterator[Finding]:
     problem = "without root, hosts need namespaces of your own, which cannot be made"
-    fix = f"{own_namespaces.remedy()}; or use SSH hosts, or type: {sudo_command()}"
+    fix = f'{own_namespaces.remedy()}; or write connection = "auto", or type: {sudo_command()}'
     text = "in namespaces of your own" if own_namespaces.is_only_user() else "running as root"
-    missing = missing_capabilities()
+    missing = placement.missing_capabilities()
     if os.geteuid() == 0 and missing:
         problem = f"lacks the capabilities {', '.join(missing)}"
         fix = "start the container with the flags in docs/hosts.md"
     yield _finding(os.geteuid() == 0 and not missing, "root", text, problem, fix)
 
 
+def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
+    reason = inventory.cluster.fallback or placement.obstacle()
+    text = f"plain processes on {inventory.cluster.subnet}"
+    fix = f"only the word count can be cut, and not by a firewall; more than {placement.REMEDY}"
+    yield _finding(not reason, "hosts", text, f"{text}, not namespaces: {reason}", fix, WARNING)
+
+
 def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> Iterator[Finding]:
     """Yield findings about the programs that a host needs, except a Python that is there."""
     gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
     facts = Facts(**gathered)
-    if inventory.cluster.counting:
+    if inventory.cluster.counting or facts.server_problems:
         yield from _redis(facts)
-    for name in HOST:
+    for name in needed_programs(inventory):
         if name in facts.missing and facts.may_install:
             yield Finding(OK, name, "not there yet: `fab provision` installs it")
         elif name in facts.missing:
@@ -195,7 +204,9 @@ def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> It
 def _redis(facts: Facts) -> Iterator[Finding]:
     if facts.server_problems:
         text, fix = "; ".join(facts.server_problems), "correct that, and run it again"
-        yield Finding(PROBLEM, "redis-server", text, fix)
+        yield Finding(
+            PROBLEM, "python" if text.startswith("[cluster]") else "redis-server", text, fix
+        )
     elif "redis-server" not in facts.missing:
         text = dotted(facts.redis)
         old = f"{facts.server} is {text}, needed is 7.0 or later"

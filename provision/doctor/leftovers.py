@@ -13,11 +13,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from provision.connect.factory import abilities
 from provision.host import namespaces
 from provision.host.layout import user_comment
 from provision.inventory.model import Inventory
 from provision.inventory.schema import DEFAULT_DATA
-from provision.own_namespaces import is_only_user
 
 #: Number of a cluster's leftovers that are named.
 SHOWN = 3
@@ -79,18 +79,19 @@ def _by_hand(items: Sequence[_Item]) -> str:
 def _items(inventory: Inventory) -> Iterator[_Item]:
     hosts, processes = {host.name for host in inventory.hosts}, _processes()
     expected = {inventory.switch_namespace, *map(inventory.namespace, inventory.hosts)}
-    for name in namespaces.existing():
+    for name in namespaces.existing() if os.geteuid() == 0 else ():
         if name not in expected:
             owner = name.rpartition("-")[0].removeprefix("fl-")
             yield _Item(owner, f"namespace {name}", namespaces.pids([name]), f"ip netns del {name}")
-    for folder in _host_folders(Path(DEFAULT_DATA)):
+    data = inventory.hosts[0].data if abilities(inventory).is_local else DEFAULT_DATA
+    for folder in _host_folders(Path(data)):
         owner = folder.parent.name
         if owner != inventory.cluster.name or folder.name not in hosts:
             pids = [pid for pid, _, cwd in processes if f"{cwd}/".startswith(f"{folder}/")]
             yield _Item(owner, f"data folder {folder}", pids, f"rm -r {folder}")
     comment = user_comment("")
     # Where root is the only user, clusters have no users, and others' processes are not in sight.
-    for user in pwd.getpwall() if not is_only_user() else ():
+    for user in pwd.getpwall() if inventory.redis_user != "root" else ():
         owner = user.pw_gecos.removeprefix(comment)
         if user.pw_gecos.startswith(comment) and owner != inventory.cluster.name:
             pids = [pid for pid, uid, _ in processes if uid == user.pw_uid]

@@ -7,15 +7,15 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from provision import system_programs
+from provision.connect.factory import abilities
 from provision.host import facts, server_commands
 from provision.host.exposure import exposed_script
 from provision.host.facts import Fact
-from provision.host.layout import MARK, ROSTER
+from provision.host.layout import ROSTER
 from provision.host.readiness import ready_command
 from provision.inventory.model import Host, Inventory
+from provision.placement import MARK
 
-#: The host's Python, in a shell command.
-PYTHON = f"$({system_programs.PYTHON})"
 #: A program that hosts run, with supervisord's socket as its argument.
 PROCESS_INFO = Path(__file__).parent / "supervisord" / "process_info.py"
 #: Prints the machine's memory and its control group's limit (cgroup v2, v1), in bytes.
@@ -27,7 +27,7 @@ MEMORY = (
 # marks.
 OURS = f"""
 ours() {{
-    [ "$(stat -c %u "$1")" = 0 ] || return 1
+    [ "$(stat -c %u "$1")" = "$(id -u)" ] || return 1
     [ -e "$1/{MARK}" ] || [ -z "$(ls -A "$1")" ] \\
         || grep -qs 'by .fab provision. for host .* of cluster' \\
             "$1"/etc/supervisord.conf "$1"/*/etc/supervisord.conf \\
@@ -42,20 +42,28 @@ DAMAGED = (
     " -e 'reading the append only file' -e 'Unable to obtain the AOF file'"
     " -e 'AOF MANIFEST FILE ERROR'"
 )
-LISTENER_POLLS = 100  # 0.1 s apart, while the process of a listening socket is ending
+
+
+def needed_programs(inventory: Inventory) -> list[str]:
+    """Return the system programs that the cluster's hosts need."""
+    names = [*system_programs.EVERY]
+    names += system_programs.FIREWALL if abilities(inventory).has_firewall else ()
+    names += system_programs.USERS if inventory.redis_user != "root" else ()
+    if not inventory.cluster.counting or server_commands.named_server(inventory):
+        names.remove("redis-server")
+    return names
 
 
 def machine_facts(inventory: Inventory) -> list[Fact]:
     """Return the facts that hosts on one machine share, about the programs that they run."""
-    named = server_commands.named_server(inventory)
-    system_redis = inventory.cluster.counting and not named
-    needed = [name for name in system_programs.HOST if name != "redis-server" or system_redis]
+    python, server = server_commands.python(inventory), server_commands.server(inventory)
+    missing = system_programs.missing_script(needed_programs(inventory), python, server)
     return [
         # Where root is the only user, it cannot install packages.
         Fact("may_install", "command -v apt-get" if inventory.redis_user != "root" else ":", bool),
         Fact("package_manager", system_programs.MANAGER, str.strip),
-        Fact("missing", system_programs.missing_script(needed), facts.lines),
-        Fact("server", server_commands.find_server(inventory), str.strip),
+        Fact("missing", missing, facts.lines),
+        Fact("server", f"echo {server}", str.strip),
         Fact("redis", server_commands.version_command(inventory), facts.version),
         Fact("server_problems", server_commands.problems_script(inventory), facts.lines),
         Fact("systemd", "[ -d /run/systemd/system ] && echo yes", lambda text: "yes" in text),
@@ -67,9 +75,15 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
     folder = inventory.folder(host)
     paths = " ".join(shlex.quote(path) for path in managed)
     python, etc = f"{folder}/env/bin/python", f"{folder}/etc"
+    base, redis = server_commands.python(inventory), inventory.redis
+    sentinel = listeners_script(base, host.address, redis.sentinel_port)
+    owners = "root|root" if inventory.cluster.one_user else "%u|%g"
     return [
         *machine_facts(inventory),
-        Fact("python", f"{PYTHON} -V", facts.version),
+        Fact("python_path", f"echo {base}", str.strip),
+        Fact("python", f"{base} -V", facts.version),
+        Fact("server_version", server_commands.version_command(inventory), facts.product),
+        Fact("is_root", "id -u", lambda text: text.strip() == "0"),
         Fact("machine", "uname -m", str.strip),
         Fact("memory", MEMORY, facts.least),
         Fact(
@@ -80,7 +94,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         ),
         Fact(
             "paths",
-            f"find {paths} -maxdepth 0 -printf '%p|%y|%m|%u|%g|%l\\n';"
+            f"find {paths} -maxdepth 0 -printf '%p|%y|%m|{owners}|%l\\n';"
             f" for f in {paths}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --",
             facts.paths,
         ),
@@ -96,7 +110,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             foreign_script(inventory.cluster_folder(host), folder),
             facts.words,
         ),
-        Fact("exposed", exposed_script(host.data), facts.words),
+        Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), facts.words),
         Fact("roster", f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER}", facts.roster),
         Fact("config", f"cat {etc}/wc.json", facts.library),
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
@@ -106,18 +120,16 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             facts.words,
         ),
         Fact("pending", f"ls {folder}/run/pending", facts.words),
-        Fact("listeners", listeners_script(inventory.redis.port), facts.listeners),
+        Fact("listeners", listeners_script(base, host.address, redis.port), facts.listeners),
         Fact(
-            "sentinel_listeners",
-            listeners_script(inventory.redis.sentinel_port),
-            facts.listeners,
+            "sentinel_listeners", sentinel if redis.replication == "wait" else ":", facts.listeners
         ),
         Fact(
             "programs",
             # If the host's namespace was removed and made again, its programs run in the old one.
             f'[ "$(readlink /proc/$(cat {folder}/run/supervisord.pid)/ns/net)" ='
             ' "$(readlink /proc/self/ns/net)" ] &&'
-            f" {PYTHON} -I -S -c {shlex.quote(PROCESS_INFO.read_text(encoding='utf-8'))}"
+            f" {base} -I -S -c {shlex.quote(PROCESS_INFO.read_text(encoding='utf-8'))}"
             f" {folder}/run/supervisor.sock",
             facts.programs,
         ),
@@ -200,20 +212,7 @@ def unused_script(cluster_folder: str) -> str:
     )
 
 
-def listeners_script(port: int) -> str:
-    """Return a script that prints `address|process|folder` for each socket listening on the port.
-
-    It sees the host's network. A process that is ending still has its socket, but no working
-    directory, so its owner is unknown. The script lists the sockets again until there is none like
-    it, at most LISTENER_POLLS times.
-    """
-    command = (
-        f"ss -Hltnp 'sport = :{port}' | while read -r s r q local peer info; do"
-        ' pid=${info#*pid=}; pid=${pid%%,*}; name=${info#*\\"}; name=${name%%\\"*};'
-        ' echo "${local%:*}|$name (pid $pid)|$(readlink /proc/$pid/cwd)"; done'
-    )
-    return (
-        f"sockets() {{ {command}; }}; n=0; rows=$(sockets);"
-        f" while echo \"$rows\" | grep -q '|$' && [ $n -lt {LISTENER_POLLS} ];"
-        ' do sleep 0.1; n=$((n + 1)); rows=$(sockets); done; echo "$rows"'
-    )
+def listeners_script(python: str, address: str, port: int) -> str:
+    """Return a script that prints `address|process|folder` for each socket in the port's way."""
+    source = Path(__file__).with_name("listeners.py").read_text(encoding="utf-8")
+    return f"{python} -I -S -c {shlex.quote(source)} {address} {port}"

@@ -67,16 +67,20 @@ class Facts:
     hosts by name, as earlier runs noted them. `append_only`: `appendonly` in redis.conf, yes or no;
     "" without that file. `not_ready`: the reasons, by name, why programs of the user's own are not
     ready. `redis_users`: the users in users.acl. `config`: wc.json. `stale`: the host was changed
-    after the facts were gathered.
+    after the facts were gathered. `is_root`: commands run as root, and so can give files away.
+    `server_version`: as in "Redis 7.0".
     """
 
     python: tuple[int, ...] = ()
+    python_path: str = "python3"
+    is_root: bool = True
     machine: str = ""
     memory: int = 0
     may_install: bool = False
     package_manager: str = ""
     missing: tuple[str, ...] = ()
     server: str = ""
+    server_version: str = ""
     redis: tuple[int, ...] = ()
     server_problems: tuple[str, ...] = ()
     systemd: bool = False
@@ -113,6 +117,12 @@ class Fact:
 def version(text: str) -> tuple[int, ...]:
     match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
     return tuple(int(part) for part in match.groups()) if match else ()
+
+
+def product(text: str) -> str:
+    """Return a server's name and release from its `--version`: "Valkey 8.1"; "" without one."""
+    match = re.search(r"v=(\d+\.\d+)", text)
+    return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
 
 
 def lines(text: str) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from provision.host.redis_users import USERS
 from provision.inventory.model import Host, Inventory
+from provision.placement import MARK
 
 #: The program that starts and stops a host's extra workers, and their group. Only hosts that may
 #: have extra workers run it.
@@ -34,8 +35,11 @@ def scales(inventory: Inventory, host: Host) -> bool:
 #: Version of the files that provision writes for hosts' programs, and of the commands that
 #: controllers run there. wc/core/versions.py has the hosts' copy.
 FORMAT = 1
-#: The file that marks a folder as made by provision: without it, destroy removes nothing.
-MARK = ".faultline"
+
+
+def cuts_folder(folder: str) -> str:
+    """Return the folder that lists the cuts of a host without a firewall."""
+    return f"{folder}/run/cuts"
 
 
 def program_folder(folder: str, name: str) -> str:

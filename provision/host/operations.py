@@ -14,9 +14,9 @@ from dataclasses import replace
 
 from provision import system_programs
 from provision.host.actions import Action, Command, NoOp, PreconditionError, WriteFile
-from provision.host.fact_commands import PYTHON, unused_script
+from provision.host.fact_commands import unused_script
 from provision.host.facts import Facts
-from provision.host.layout import MARK
+from provision.placement import MARK
 
 # Hosts that share a machine change it one at a time. The lock is on a folder that every machine
 # has, so no lock file remains.
@@ -136,20 +136,23 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
     if path in facts.paths:
         yield NoOp(f"{path} exists")
         return
-    yield Command(f"create {path}", f"{MACHINE_LOCK} sh -c {shlex.quote(_marked(path))}")
+    yield Command(f"create {path}", f"{MACHINE_LOCK} sh -c {shlex.quote(_marked(facts, path))}")
 
 
-def cluster_folder(facts: Facts, base: str, path: str) -> Iterator[Action]:
-    """Create a cluster's folder, and its base again if another cluster has just removed that."""
-    for action in marked_folder(facts, path):
+def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
+    """Create a cluster's folder, and its base again if another cluster has just removed that.
+
+    Its mark contains `kind`.
+    """
+    for action in marked_folder(facts, path, kind):
         if isinstance(action, Command):
-            script = f"{_marked(base)} && {action.command}"
+            script = f"{_marked(facts, base)} && {action.command}"
             yield replace(action, command=f"{MACHINE_LOCK} sh -c {shlex.quote(script)}")
         else:
             yield action
 
 
-def marked_folder(facts: Facts, path: str) -> Iterator[Action]:
+def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action]:
     """Create a folder with the mark without which `destroy` would not touch it.
 
     Raises PreconditionError for an existing folder that provision did not make.
@@ -159,7 +162,7 @@ def marked_folder(facts: Facts, path: str) -> Iterator[Action]:
             f"{path} is there and has no {MARK} in it: provision did not make it, and touches"
             " nothing in it: move it away, or choose another `data` folder or cluster name"
         )
-    mark = f"touch {path}/{MARK}"
+    mark = f"echo {content} >>{path}/{MARK}" if content else f"touch {path}/{MARK}"
     (action,) = directory(facts, path, "root", "root", 0o755)
     if isinstance(action, Command):
         yield replace(action, command=f"{action.command} && {mark}")
@@ -169,9 +172,12 @@ def marked_folder(facts: Facts, path: str) -> Iterator[Action]:
         yield action
 
 
-def _marked(base: str) -> str:
-    make = f"mkdir -p {base} && chmod 755 {base} && touch {base}/{MARK}"
-    return f"{{ [ -d {base} ] || {{ {make}; }}; }}"
+def _marked(facts: Facts, base: str) -> str:
+    mode = 755 if facts.is_root else 700
+    make = f"mkdir -p {base} && chmod {mode} {base} && touch {base}/{MARK}"
+    # An ordinary user's may be in a folder in which others can make it first.
+    own = "" if facts.is_root else f" && [ -O {base} ] && [ ! -L {base} ]"
+    return f"{{ [ -d {base} ] || {{ {make}; }}; }}{own}"
 
 
 def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Iterator[Action]:
@@ -184,7 +190,8 @@ def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Ite
         yield NoOp(f"{path} is right")
         return
     reason = f"owner and mode of {path}" if current else f"create {path}"
-    yield Command(reason, f"install -d -o {owner} -g {group} -m {mode:o} {path}")
+    owned = f" -o {owner} -g {group}" if facts.is_root else ""
+    yield Command(reason, f"install -d{owned} -m {mode:o} {path}")
 
 
 def file(
@@ -217,10 +224,8 @@ def file(
         yield NoOp(f"{path} is right")
     else:
         quoted = shlex.quote(path)
-        yield Command(
-            f"owner and mode of {path}",
-            f"chown {owner}:{group} {quoted} && chmod {mode:o} {quoted}",
-        )
+        chown = f"chown {owner}:{group} {quoted} && " if facts.is_root else ""
+        yield Command(f"owner and mode of {path}", f"{chown}chmod {mode:o} {quoted}")
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
@@ -253,7 +258,8 @@ def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) 
     yield WriteFile(f"send the Python environment {name}", bundle, content)
     # The installation of a killed run may still be running. It then ends first, and removes its
     # bundle.
-    script = f"[ -e {target}/.complete ] || {PYTHON} -I {bundle} {target} && rm -f {bundle}"
+    python = shlex.quote(facts.python_path)
+    script = f"[ -e {target}/.complete ] || {python} -I {bundle} {target} && rm -f {bundle}"
     yield Command(f"install {target}", f"flock {folder} sh -c {shlex.quote(script)}", timeout=300)
 
 

@@ -21,6 +21,7 @@ from provision.host.layout import program_folder, start_files
 from provision.host.readiness import ready_command
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import Program, fill
+from provision.system_programs import is_linux
 
 #: Most bytes of a program's files: they are sent, and unpacked at each start.
 LARGEST = 256 << 20
@@ -59,7 +60,8 @@ def _start_script(program: Program, inventory: Inventory, host: Host, archive: s
         f"# Written by `fab provision` for host {host.name} of cluster {inventory.cluster.name}:"
         " it overwrites edits.",
         f"cd {folder} && tar -xf {archive} --no-same-owner || exit 1",
-        f"export HOME={folder} PYTHONUNBUFFERED=1",
+        # The last folder has a python3 for machines whose system has none.
+        f"export HOME={folder} PYTHONUNBUFFERED=1 PATH=$PATH:{inventory.folder(host)}/env/bin",
         *exports,
         f"exec {' '.join(map(filled, program.words))}",
     )
@@ -107,7 +109,7 @@ def _content(path: Path, folder: Path) -> bytes:
     """Read a file. Raises PreconditionError if a link leads out of the folder: another user may
     have put it there, and root can read more."""
     with path.open("rb") as file:
-        real = os.readlink(f"/proc/self/fd/{file.fileno()}")
+        real = os.path.realpath(f"/proc/self/fd/{file.fileno()}" if is_linux() else path)
         if not real.startswith(f"{os.path.realpath(folder)}/"):
             raise PreconditionError(f"{path}: leads out of the inventory's folder: copy it there")
         return file.read()
@@ -131,7 +133,8 @@ def ready(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     )
     yield Command(
         f"get {', '.join(names)} ready",
-        f"{checks}{ready_command(inventory, host, READY_SECONDS)} >/dev/null"
+        f"PATH=$PATH:{folder}/env/bin; {checks}"
+        f"{ready_command(inventory, host, READY_SECONDS)} >/dev/null"
         f" || {{ tail -n 5 {logs} >&2; exit 1; }}",
         timeout=READY_SECONDS + 60,
     )

@@ -1,4 +1,4 @@
-"""Commands about the hosts' Redis server: the system's, or the one that the inventory names.
+"""Commands about the hosts' Redis server and Python: those found, or those the inventory names.
 
 The server and the module of a Raft cluster are not packaged, so there the inventory must name both.
 Only root may change such files, as root starts them: otherwise another user could replace them.
@@ -9,11 +9,11 @@ from __future__ import annotations
 import shlex
 
 from provision import system_programs
+from provision.connect.factory import abilities
 from provision.host.exposure import exposed_script
 from provision.inventory.model import Inventory
+from provision.system_programs import NOBODY
 
-#: Runs a program as a user without any rights, while it is not known to be safe.
-NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 #: The time limit for the start of a node, in tenths of a second.
 START_POLLS = 100
 
@@ -23,12 +23,21 @@ def named_server(inventory: Inventory) -> str:
     return inventory.redis.raft_server if is_raft(inventory) else inventory.redis.server
 
 
-def find_server(inventory: Inventory) -> str:
-    """Return a command that prints the path of the hosts' Redis server, if they need one."""
+def server(inventory: Inventory) -> str:
+    """Return a shell word for the path of the hosts' Redis server, empty if they need none."""
     if not inventory.cluster.counting:
-        return ":"
-    server = named_server(inventory)
-    return f"echo {server}" if server else system_programs.REDIS
+        return "''"
+    is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
+    more = system_programs.own_servers(one_user) if is_local else ()
+    return named_server(inventory) or system_programs.redis_word(more)
+
+
+def python(inventory: Inventory) -> str:
+    """Return a shell word for the path of the hosts' Python, empty if they have none."""
+    if inventory.cluster.python:
+        return system_programs.python_word([inventory.cluster.python])
+    is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
+    return system_programs.python_word(system_programs.own_python(one_user) if is_local else ())
 
 
 def is_raft(inventory: Inventory) -> bool:
@@ -43,7 +52,7 @@ def admin(inventory: Inventory) -> str:
 def version_command(inventory: Inventory) -> str:
     """Return a command that prints the version of the hosts' Redis server."""
     before = _as_nobody(inventory) if named_server(inventory) else ""
-    return f"{before} $({find_server(inventory)}) --version"
+    return f"{before} {server(inventory)} --version"
 
 
 def _as_nobody(inventory: Inventory) -> str:
@@ -54,16 +63,21 @@ def _as_nobody(inventory: Inventory) -> str:
 def problems_script(inventory: Inventory) -> str:
     """Return a script that prints, a line each, what is wrong with the files of the inventory."""
     redis, checks = inventory.redis, []
-    files = {"server": (redis.server, "x")}
+    files = {"[redis] server": (redis.server, "x")}
     if is_raft(inventory):
-        files = {"raft_server": (redis.raft_server, "x"), "raft_module": (redis.raft_module, "r")}
+        files = {
+            "[redis] raft_server": (redis.raft_server, "x"),
+            "[redis] raft_module": (redis.raft_module, "r"),
+        }
+    files["[cluster] python"] = (inventory.cluster.python, "x")
     for key, (path, access) in files.items():
         if not path:
             continue
-        setting = f'[redis] {key} = "{path}"'
+        setting = f'{key} = "{path}"'
+        user = "Redis' user" if "redis" in key else "the workers' user"
         missing = shlex.quote(f"{setting}: there is no such file on this host: copy it there")
         closed = shlex.quote(
-            f"{setting}: Redis' user may not open it: move it, or change its mode or its folders'"
+            f"{setting}: {user} may not open it: move it, or change its mode or its folders'"
         )
         exposed = shlex.quote(f"{setting}: others than root may change ")
         # Where root is the only user, there are no others.
@@ -73,6 +87,11 @@ def problems_script(inventory: Inventory) -> str:
             f" {_as_nobody(inventory)} test -{access} {path} || echo {closed};"
             f" for p in $({others}); do echo {exposed}$p; done; fi"
         )
+    if path := inventory.cluster.python:
+        other = shlex.quote(
+            f'[cluster] python = "{path}": is no CPython 3.11 or later with the GIL'
+        )
+        checks.append(f"[ ! -f {path} ] || [ {python(inventory)} = {path} ] || echo {other}")
     return "; ".join(checks) or ":"
 
 

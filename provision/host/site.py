@@ -7,14 +7,17 @@ installed; after other changes they are marked stale, and list the restarts that
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from threading import Lock
+from zlib import crc32
 
 from provision import rosters, system_programs
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, bundle
+from provision.connect.factory import abilities
 from provision.host import operations, programs, sentinel, server_commands, templates
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.fact_commands import redis_failure
@@ -23,6 +26,7 @@ from provision.host.layout import (
     CREDENTIALS,
     FORMAT,
     ROSTER,
+    cuts_folder,
     program_names,
     scales,
     secret_path,
@@ -44,6 +48,7 @@ from provision.host.supervisord.supervision import (
     WORKERS,
 )
 from provision.inventory.model import Host, Inventory
+from provision.placement import LOOPBACK
 
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60
@@ -71,6 +76,7 @@ class Site:
         self.has_redis = host in inventory.redis_hosts
         self.is_origin = host in inventory.origins
         self.repairs = host in inventory.repairing
+        self.has_firewall = abilities(inventory).has_firewall
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.stages = (
@@ -113,7 +119,8 @@ class Site:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
         cluster_folder = self.inventory.cluster_folder(self.host)
         yield Step("folders")
-        yield from operations.cluster_folder(facts, self.host.data, cluster_folder)
+        kind = "" if self.has_firewall else LOOPBACK
+        yield from operations.cluster_folder(facts, self.host.data, cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
         for path in (
             self.environments,
@@ -140,11 +147,11 @@ class Site:
 
     def files(self, facts: Facts) -> Iterator[Action]:
         """Set up the Python environment, secrets and configuration."""
-        wheels = self._bundle(facts)
+        name, content = self._environment(facts), self._bundle(facts).content
         yield from operations.environment(
-            facts, wheels.name, wheels.content, self.environments, f"{self.folder}/run"
+            facts, name, content, self.environments, f"{self.folder}/run"
         )
-        environment = f"{self.environments}/{wheels.name}"
+        environment = f"{self.environments}/{name}"
         yield from operations.link(facts, f"{self.folder}/env", environment)
         redis, group = self.inventory.redis_user, self._worker_group(facts)
         readers = (*[DRIVER] * self.is_origin, *[REPAIR] * self.repairs, WORKERS)
@@ -228,7 +235,7 @@ class Site:
         )
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)
-        current = self._bundle(facts).name
+        current = self._environment(facts)
         yield from operations.unused_environments(facts, cluster_folder, current)
 
     def library(self, facts: Facts) -> Iterator[Action]:
@@ -275,7 +282,7 @@ class Site:
         yield Command(
             f"convert Redis' data for durability = {self.inventory.redis.durability}",
             f"{self._redis_admin('convert')} --redis-config {self.folder}/etc/redis.conf"
-            f" --user {self.inventory.redis_user} --server {facts.server}",
+            f" --user {self.inventory.redis_user} --server {shlex.quote(facts.server)}",
         )
 
     def _had_redis(self, facts: Facts) -> bool:
@@ -299,7 +306,7 @@ class Site:
     def _unit(self, facts: Facts) -> str | None:
         """Return the name of the systemd unit, on a machine that is one host.
 
-        None for a namespace: a unit would start outside of it, on the machine that hosts share.
+        None where hosts share this machine.
         """
         one_host = facts.systemd and not self._shares_machine
         return unit_name(self.inventory.cluster.name) if one_host else None
@@ -319,7 +326,7 @@ class Site:
 
     @property
     def _shares_machine(self) -> bool:
-        return self.inventory.cluster.connection == "netns"
+        return abilities(self.inventory).is_local
 
     def _worker_group(self, facts: Facts) -> str:
         user = facts.users.get(self.inventory.worker_user)
@@ -328,6 +335,11 @@ class Site:
     def _bundle(self, facts: Facts) -> Bundle:
         with _building:  # hosts of the same platform share one bundle
             return _cached_bundle(Platform(facts.python, facts.machine))
+
+    def _environment(self, facts: Facts) -> str:
+        """Return the name of the Python environment: another for each Python but the system's."""
+        name, python = self._bundle(facts).name, facts.python_path
+        return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
 
     def _values(self, facts: Facts, environment: str) -> dict[str, object]:
         """Return the values that templates may use."""
@@ -339,7 +351,8 @@ class Site:
             "host": self.host.name,
             "address": self.host.address,
             "environment": environment,
-            "redis_server": facts.server,
+            "redis_server": shlex.quote(facts.server).replace("%", "%%"),
+            "is_root": facts.is_root,
             "peer_password": self.secrets.value("peer").decode() if self.is_raft else "",
             "max_memory": self._max_memory(facts),
             "scales": scales(self.inventory, self.host),
@@ -387,6 +400,8 @@ class Site:
             "repair_interval_seconds": inventory.repair.interval_seconds,
             "repair_bytes_per_second": inventory.repair.bytes_per_second,
         }
+        if not self.has_firewall:
+            config["cuts"] = cuts_folder(self.folder)
         if self.has_sentinel:
             port = inventory.redis.sentinel_port
             config["sentinels"] = sentinel.addresses(inventory.redis_hosts, port)

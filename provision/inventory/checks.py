@@ -12,7 +12,7 @@ from typing import Any
 
 from provision.exit_codes import UsageError
 from provision.inventory.credentials import read_credentials
-from provision.inventory.schema import DEFAULT_DATA
+from provision.inventory.schema import DEFAULT_DATA, LOCAL
 
 #: The smallest number of hosts that keeps a majority when one is gone.
 WAIT_HOSTS = 3
@@ -37,7 +37,7 @@ def check_across(
         where = f"[[hosts]] {host.get('name', '?')}:"
         if "address" in host and "subnet" in cluster:
             _check_address(where, host["address"], cluster, problems)
-        if cluster.get("connection") == "netns" and host.get("name") == "switch":
+        if cluster.get("connection") in LOCAL and host.get("name") == "switch":
             problems.append(f'{where} name = "switch": reserved for the cluster\'s bridge')
         if host.get("identity_file") and not resolve(host["identity_file"], base).is_file():
             problems.append(f"{where} identity_file = {host['identity_file']!r}: no such file")
@@ -164,7 +164,7 @@ def _check_address(where: str, address: str, cluster: dict[str, Any], problems: 
     subnet: ipaddress.IPv4Network = cluster["subnet"]
     ip = ipaddress.IPv4Address(address)
     reserved = {subnet.network_address: "network", subnet.broadcast_address: "broadcast"}
-    if cluster.get("connection") == "netns":
+    if cluster.get("connection") in LOCAL:
         reserved[switch_address(subnet)] = "switch"
     if ip not in subnet:
         problems.append(f'{where} address = "{address}": outside [cluster] subnet {subnet}')

@@ -18,7 +18,7 @@ from provision.inventory.checks import check_across, resolve
 from provision.inventory.credentials import read_credentials
 from provision.inventory.fields import nearest, read_table
 from provision.inventory.programs import Program, read_programs
-from provision.inventory.schema import DEFAULT_DATA, NETNS_HOST, SSH_HOST, SSH_ONLY, TABLES
+from provision.inventory.schema import DEFAULT_DATA, LOCAL, NETNS_HOST, SSH_HOST, SSH_ONLY, TABLES
 from provision.own_namespaces import is_only_user
 from provision.text_file import parse_toml, read_text
 
@@ -41,11 +41,19 @@ DURABILITY = {"wait": "aof", "raft": "log"}
 
 @dataclass(frozen=True)
 class Cluster:
+    """provision/placement.py replaces the `connection` "auto". It also sets `one_user` if plain
+    processes cannot change their user, `fallback` to the reason against namespaces, and `written`
+    to the inventory's own addresses if hosts have got others."""
+
     name: str
     connection: str
     subnet: ipaddress.IPv4Network
     known_hosts: Path
     counting: bool
+    python: str = ""
+    one_user: bool = False
+    fallback: str = ""
+    written: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -210,7 +218,8 @@ class Inventory:
 
     def _user(self, name: str) -> str:
         """Return a system user that provision makes on hosts; root if no other can exist there."""
-        return "root" if self.cluster.connection == "netns" and is_only_user() else name
+        in_own_namespaces = self.cluster.connection == "netns" and is_only_user()
+        return "root" if self.cluster.one_user or in_own_namespaces else name
 
 
 def load(path: str | Path) -> Inventory:
@@ -253,7 +262,7 @@ def _read_hosts(
     document: dict[str, Any], cluster: dict[str, Any], problems: list[str]
 ) -> list[dict[str, Any]]:
     connection, hosts = cluster.get("connection"), document.get("hosts")
-    if hosts is None and connection == "netns" and "subnet" in cluster:
+    if hosts is None and connection in LOCAL and "subnet" in cluster:
         numbers = range(1, DEFAULT_HOSTS + 1)
         subnet = cluster["subnet"]
         hosts = [{"name": f"h{number}", "address": str(subnet[number])} for number in numbers]
@@ -264,11 +273,11 @@ def _read_hosts(
     for number, table in enumerate(hosts, start=1):
         label = table.get("name", number) if isinstance(table, dict) else number
         where = f"[[hosts]] {label}:"
-        if connection == "netns" and isinstance(table, dict):
+        if connection in LOCAL and isinstance(table, dict):
             for key in sorted(SSH_ONLY.keys() & table.keys()):
                 problems.append(f'{where} {key}: allowed only with connection = "ssh"')
             table = {key: value for key, value in table.items() if key not in SSH_ONLY}  # noqa: PLW2901
-        fields = NETNS_HOST if connection == "netns" else SSH_HOST
+        fields = NETNS_HOST if connection in LOCAL else SSH_HOST
         values.append(read_table(where, table, fields, problems))
     return values
 
@@ -287,7 +296,7 @@ def _build(
     workers["max_per_host"] = workers["max_per_host"] or workers["per_host"]
     cluster["known_hosts"] = resolve(cluster["known_hosts"], base)
     if job["shared_files"] is None:
-        job["shared_files"] = cluster["connection"] == "netns"
+        job["shared_files"] = cluster["connection"] in LOCAL
     if job["input"] and "://" not in job["input"]:
         job["input"] = str(resolve(job["input"], Path(glob.escape(str(base.absolute())))))
     if job["credentials"]:

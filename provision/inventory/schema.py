@@ -5,13 +5,16 @@ from __future__ import annotations
 from provision.inventory import fields
 
 DEFAULT_DATA = "/var/lib/faultline"
+#: The values of `connection` whose hosts are on this machine.
+LOCAL = ("auto", "netns", "loopback")
 NAME = r"[a-z][a-z0-9-]{0,11}"
 NAME_ALLOWED = "1 to 12 of a-z, 0-9 and -, starting with a letter"
 
 TABLES: dict[str, dict[str, fields.Field]] = {
     "cluster": {
         "name": fields.text(NAME, NAME_ALLOWED),
-        "connection": fields.choice("netns", "ssh", default="netns"),
+        "connection": fields.choice("auto", "netns", "loopback", "ssh", default="auto"),
+        "python": fields.absolute_path(default=""),  # without one: the first that is found
         "subnet": fields.network("198.18.0.0/24"),
         "known_hosts": fields.text(r".+", "a path", default="~/.ssh/known_hosts"),
         # false: no Redis, workers and drivers, only programs of the user's own.

@@ -16,7 +16,7 @@ from wc.core.config import Config, ConfigError
 
 def _servers(config: Config, user: str) -> list[Replica]:
     password = config.password(user)
-    return [server(address, user, password) for address in config.replicas]
+    return [server(address, user, password, config.cuts) for address in config.replicas]
 
 
 def _raft(config: Config, user: str) -> list[Replica]:

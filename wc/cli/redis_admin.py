@@ -129,7 +129,7 @@ def convert(
         return answer
     entry = pwd.getpwnam(user)
     other: dict[str, Any] = {"user": user, "group": entry.pw_gid, "extra_groups": []}
-    if entry.pw_uid == os.getuid():  # root where it is the only user may not change its groups
+    if user == "root" or entry.pw_uid == os.getuid():  # "root" is a cluster's only user
         other = {}
     # Its output goes to standard error, where a person sees why it does not start.
     with subprocess.Popen(server, **other, umask=0o077, stdout=sys.stderr) as process:

@@ -62,6 +62,8 @@ class Config(msgspec.Struct, frozen=True):
     workers_most: int = 2
     # A file of lines NAME=VALUE for the environment: credentials of the stores with the input.
     credentials: Path | None = None
+    # The folder that lists the cuts of a host without a firewall (wc/backends/redis/cuts.py).
+    cuts: Path | None = None
 
     def password(self, user: str) -> str:
         """Return the Redis password of ``user``: admin, driver or worker.

@@ -19,6 +19,7 @@ from faultline.chaos.cuts.trial import trials
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cuts
 from faultline.own_cluster import own_cluster
+from provision.connect.factory import abilities
 from provision.exit_codes import UsageError, exit_code
 from provision.named_inventory import open_inventory
 from provision.output import exit_on_broken_pipe, print_json, print_text
@@ -89,11 +90,13 @@ def _hosts(path: str) -> list[str]:
     inventory = open_inventory(path)
     hosts = [host.name for host in inventory.replicas]
     if (
-        inventory.cluster.connection != "netns"
+        not abilities(inventory).is_local
         or len(hosts) not in (2, 3)
         or len(hosts) != len(inventory.hosts)
     ):
-        raise UsageError("--inventory: allowed are 2 or 3 namespaces, each with its own replica")
+        raise UsageError(
+            "--inventory: allowed are 2 or 3 hosts on this machine, each with a replica"
+        )
     return hosts
 
 

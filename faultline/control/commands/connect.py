@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from faultline.control.cluster import Cluster, HostError, require_counting
 from faultline.control.jobs import job_start
+from provision.connect.factory import abilities
 from provision.exit_codes import DONE, UsageError
 from provision.host.layout import secret_path
 from provision.inventory.model import Host, Inventory
@@ -42,7 +43,7 @@ def connect(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
         with suppress(HostError):
             job = job_start.find(cluster)
     shell = ""
-    if inventory.cluster.connection == "ssh":
+    if not abilities(inventory).is_local:
         shell = f"{place['enter']}{'' if target.user in ('', 'root') else ' sudo -s'}"
     print(explain(place, job["name"] if job else "JOB", shell))
     return DONE
@@ -67,8 +68,10 @@ def redis_host(inventory: Inventory, typed: Typed) -> Host:
 
 def _enter(inventory: Inventory, host: Host) -> str:
     """Return a command that runs another, or a shell, where the host's Redis is reachable."""
-    if inventory.cluster.connection == "netns":
+    if abilities(inventory).has_namespace:
         return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
+    if abilities(inventory).is_local:
+        return "env"
     address = host.ssh_address or host.address
     return f"ssh -t -p {host.port} {host.user}@{address}"
 
@@ -84,7 +87,8 @@ def explain(place: Mapping[str, object], job: str, shell: str) -> str:
     first = f"    {shell}\n" if shell else ""
     return f"""\
 Redis of {place["host"]}: {place["socket"]}
-Only root can open this socket. The user {USER} may read, and do nothing else.
+Only root, or the user who made the hosts, can open this socket.
+The user {USER} may read, and do nothing else.
 
 {first}    export REDISCLI_AUTH=$(cat {place["password_file"]})
     redis-cli -s {place["socket"]} --user {USER} hkeys wc:jobs

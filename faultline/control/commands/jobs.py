@@ -40,6 +40,7 @@ from faultline.control.jobs.job_start import Request
 from faultline.control.jobs.revise_job import Revision
 from faultline.control.runs import recorded
 from faultline.control.stream import sample
+from provision.connect.factory import abilities
 from provision.exit_codes import DONE, FAILED, INTERRUPTED, Interrupted, UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Typed, count
@@ -230,7 +231,7 @@ def job_request(
         repair = options.REPAIR.option("--repair", repair)
     if not inputs and not name:
         raise UsageError("--input is missing: name the files to count, --input '/path/*.txt'")
-    if local and inventory.cluster.connection == "netns":
+    if local and abilities(inventory).is_local:
         raise UsageError("--local: the hosts of this cluster are one machine, and share its files")
     if workers is not None and (local or not inventory.job.shared_files):
         raise UsageError("--workers: each host counts its own files here, so all are needed")

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 
 from faultline.control.cluster import Answer, Cluster
+from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
 
 
 def has_output_here(inventory: Inventory, output: str) -> bool:
-    """Return True if the hosts are namespaces of this machine, and the output is a folder of it."""
-    return inventory.cluster.connection == "netns" and "://" not in output
+    """Return True if the hosts are on this machine, and the output is a folder of it."""
+    return abilities(inventory).is_local and "://" not in output
 
 
 def ask(cluster: Cluster, command: str, tasks: Answer, job: str = "") -> Answer:

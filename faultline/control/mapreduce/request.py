@@ -12,6 +12,7 @@ from faultline.control.cluster import Answer
 from faultline.control.jobs import input_patterns, job_names
 from faultline.control.jobs.job_start import NAME, require_good_name
 from faultline.control.mapreduce.hosts import has_output_here
+from provision.connect.factory import abilities
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Typed, count, duration, one_of
@@ -92,7 +93,7 @@ def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:
     """Return the folder for intermediate files, which all workers can write. Raises UsageError."""
     if typed:
         return f"{os.path.abspath(typed)}/.{name}"
-    if inventory.cluster.connection == "netns":
+    if abilities(inventory).is_local:
         return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
     if "://" in output:
         raise UsageError(

@@ -51,6 +51,7 @@ def _command(inventory: Inventory, host: Host, job: str, every: float) -> str:
         "counting": inventory.cluster.counting,
         "job": job,
         "targets": reachability.targets(inventory),
+        "cuts": reachability.cuts(inventory, host),
         "probe_seconds": PROBE_SECONDS if every else reachability.ANSWER_SECONDS,
         # To ask programs each second would fill their logs.
         "checks": [] if every else own_checks(inventory, host),

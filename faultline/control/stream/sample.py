@@ -11,6 +11,7 @@ from faultline.control.jobs.job_start import Request
 from faultline.control.jobs.job_state import ask, job_state
 from faultline.control.stream import starting
 from faultline.control.stream.options import DEFAULT_BYTES
+from provision.connect.factory import abilities
 from provision.connect.hosts import results_or_raise
 
 #: Files a second, which take about a fifth of a core, and the length in seconds.
@@ -31,7 +32,7 @@ def start(cluster: Cluster, request: Request) -> Answer:
     """Start a sample with these options. Returns its specification. Raises JobError, HostError."""
     origins = cluster.inventory.origins
     # The text is in a host's own folder, which other machines do not see.
-    shared = request.shared and cluster.inventory.cluster.connection == "netns"
+    shared = request.shared and abilities(cluster.inventory).is_local
     writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
     written = cluster.on_all(lambda h: cluster.ask(h, "sample", "--files", str(files)), writers)
     names = job_names.ask(cluster)

@@ -2,7 +2,8 @@
 
 The workers' user runs it, so that the same firewall rules apply. It prints one JSON object: by
 address, "" for a connection, or the reason why there is none. It tries all at once, for at most
-SECONDS, and sends nothing.
+SECONDS, and sends nothing. A host without a firewall passes its folder of cuts as the last word:
+as in its clients, connections that are listed there fail.
 """
 
 from __future__ import annotations
@@ -16,11 +17,12 @@ import sys
 import time
 
 
-def probe(targets: list[str], seconds: float) -> dict[str, str]:
+def probe(targets: list[str], seconds: float, cuts: str = "") -> dict[str, str]:
     """Connect to each ADDRESS:PORT. Return "" for each success, else the reason."""
     reasons: dict[str, str] = {}
     waiting = selectors.DefaultSelector()
-    for target in targets:
+    cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}
+    for target in (target for target in targets if target not in cut):
         address, _, port = target.rpartition(":")
         connection = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         connection.setblocking(False)
@@ -46,4 +48,5 @@ def probe(targets: list[str], seconds: float) -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    print(json.dumps(probe(sys.argv[2:], float(sys.argv[1]))))
+    folder = sys.argv.pop() if sys.argv[-1].startswith("/") else ""
+    print(json.dumps(probe(sys.argv[2:], float(sys.argv[1]), folder)))

@@ -18,11 +18,12 @@ from faultline.faults.actions import end_on, may_count
 from faultline.faults.console import Console, NoEffectError
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.names import BREAKS
-from faultline.faults.network import reachability
+from faultline.faults.network import reachability, stalls
 from faultline.faults.network.options import PartitionOptions, parse_partition
 from faultline.faults.network.partition import PartitionSpec, affected_hosts, ports_of
 from faultline.faults.network.topology import connected, pairs
 from faultline.faults.registry import REGISTRY, fault_commands
+from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exit_codes import UsageError
 from provision.inventory.model import Host, Inventory
@@ -53,6 +54,9 @@ def partition(
     if seed is not None:
         console.answer["seed"] = seed
     console.print(f"{command}: {'would be ' if dry_run else ''}{name}, for {duration:g} s")
+    console.answer["firewall"] = abilities(inventory).has_firewall
+    if not console.answer["firewall"]:
+        console.print(stalls.NOTE)
     if dry_run:
         for host, order in orders.items():
             console.print(f"{host}: would be: {order.text}\n  would run:\n{order.apply}")
@@ -118,7 +122,8 @@ def _measure(hosts: Hosts, spec: PartitionSpec, console: Console, until: float) 
         console.fail(name, error)
     console.answer["reachability"] = reachability.reached_by_host(rows)
     who = "host's workers reach" if inventory.cluster.counting else "host reaches"
-    console.print(f"measured, which {who} which host:")
+    how = "measured, " if abilities(inventory).has_firewall else ""
+    console.print(f"{how}which {who} which host:")
     for line in reachability.matrix_lines(rows):
         console.print(f"  {line}")
     if time.monotonic() >= until:

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 
 from faultline.faults import options
-from faultline.faults.network import topology
+from faultline.faults.network import stalls, topology
 from faultline.faults.network.partition import PartitionSpec
 from faultline.faults.network.topology import Cuts
 from provision.exit_codes import UsageError
@@ -46,6 +46,7 @@ def parse_partition(
 
     Without options for links the last host is isolated. Raises UsageError.
     """
+    _require_possible(inventory, typed)
     shapes = {
         "--isolate": typed.isolate,
         "--groups": typed.groups,
@@ -92,6 +93,13 @@ def parse_partition(
         cuts = topology.at_random(hosts, seed)
         command = f"--random --seed {seed}"
     return _with_quality(cuts, links, typed), command, seed
+
+
+def _require_possible(inventory: Inventory, typed: PartitionOptions) -> None:
+    """Raise UsageError if the partition needs a firewall, and the hosts have none."""
+    of_packets = any(v is not None for v in (typed.loss, typed.rate, typed.delay, typed.port))
+    if reason := stalls.refusal(inventory, of_packets=of_packets, only_links=bool(typed.links)):
+        raise UsageError(reason)
 
 
 def _with_quality(cuts: Cuts, links: Cuts, typed: PartitionOptions) -> PartitionSpec:

@@ -12,9 +12,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 
+from faultline.faults.network import stalls
 from faultline.faults.network.rules import Queue, Rule, put, remove
 from faultline.faults.network.topology import Cuts
 from faultline.faults.registry import FaultCommands, fault
+from provision.connect.factory import abilities
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
 
@@ -52,7 +54,7 @@ class PartitionSpec:
 def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     """Return the hosts that need rules for a partition."""
     names = {host for host, _ in spec.links}
-    if spec.shaped:
+    if spec.shaped or not abilities(inventory).has_firewall:
         names |= {sender for sender, _ in spec.cuts}
     if spec.dead or spec.loss is not None:
         names |= {receiver for _, receiver in spec.cuts}
@@ -64,6 +66,8 @@ def partition(
     inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str
 ) -> FaultCommands:
     """Return the commands for one of the affected hosts. `tag` has 6 hexadecimal digits."""
+    if not abilities(inventory).has_firewall:
+        return stalls.commands(inventory, host, spec.cuts, spec.links, name)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
     receivers = _hosts(inventory, (b for a, b in spec.cuts if a == host.name))
     replicas = _hosts(inventory, (b for a, b in spec.links if a == host.name))
@@ -114,7 +118,7 @@ def _exempt(
 
     The controller may be one of the peers, or reach hosts through one.
     """
-    if inventory.cluster.connection == "netns":
+    if abilities(inventory).is_local:
         return []
     own, other, side = ("--dport", "--sport", "-s")
     if hook == "OUTPUT":

@@ -14,7 +14,9 @@ from collections.abc import Iterable
 from errno import ECONNREFUSED
 
 from provision.connect.contract import Connector
+from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
+from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
 
 #: Longer than the 1 s after which the kernel sends a lost first packet again.
@@ -36,6 +38,7 @@ def row(
     """Measure the row of one host, which includes the host itself. Raises ConnectorError."""
     python = f"{inventory.folder(host)}/env/bin/python"
     command = [python, "-I", "-m", "faults.host.probe", f"{seconds:g}", *targets(inventory, ports)]
+    command += cuts(inventory, host)
     run = connector.run(shlex.join(command), user=inventory.worker_user, timeout=30)
     return of_probe(inventory, json.loads(run.stdout))
 
@@ -44,6 +47,11 @@ def targets(inventory: Inventory, ports: Iterable[int] = ()) -> list[str]:
     """Return each ADDRESS:PORT to which hosts connect: by default to the port of Redis."""
     numbers = tuple(ports) or (inventory.redis.port,)
     return [f"{host.address}:{port}" for host in inventory.hosts for port in numbers]
+
+
+def cuts(inventory: Inventory, host: Host) -> list[str]:
+    """Return the last argument of a host's probe: none if it has a firewall."""
+    return [] if abilities(inventory).has_firewall else [cuts_folder(inventory.folder(host))]
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:

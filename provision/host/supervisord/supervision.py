@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from provision.host.actions import Action, Command, NoOp
-from provision.host.fact_commands import PYTHON, redis_failure
+from provision.host.fact_commands import redis_failure
 from provision.host.facts import Facts
 from provision.host.layout import EXTRA_WORKERS, SCALER
 
@@ -42,13 +42,16 @@ def faults_program(folder: str, verb: str, *words: str) -> str:
     return shlex.join([python, "-I", "-m", "faults.host", verb, "--data", folder, *words])
 
 
-def terminate(folder: str, users: list[str], *, now: bool = False) -> Command:
-    """End the processes of a data folder; with `now` by SIGKILL, so that Redis saves nothing."""
-    uids = " ".join(f"$(id -u {user} 2>/dev/null)" for user in users)
+def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
+    """End the processes of a data folder; with `now` by SIGKILL, so that Redis saves nothing.
+
+    `python` is a shell word.
+    """
+    uids = " ".join(f"$(id -u {user * (user != 'root')} 2>/dev/null)" for user in users)
     flag = " --now" if now else ""
     return Command(
         f"end the processes of {folder}",
-        f"{PYTHON} -I - {folder} {uids}{flag}",
+        f"{python} -I - {folder} {uids}{flag}",
         stdin=TERMINATE.read_text(encoding="utf-8"),
     )
 
@@ -72,7 +75,7 @@ def supervised(
     if facts.programs is None:
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths:
-            yield terminate(folder, users)
+            yield terminate(shlex.quote(facts.python_path), folder, users)
         # supervisord listens before it goes into the background, so no wait is needed. It fails if
         # another one, started by a killed run, is faster: then wait for that one.
         start = f"{folder}/env/bin/supervisord -c {folder}/etc/supervisord.conf"

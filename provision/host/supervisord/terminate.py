@@ -2,11 +2,11 @@
 
     python3 -I - FOLDER UID... [--now]
 
-Such a process works inside the folder, and runs as one of the users or names the folder on its
-command line: a person's shell inside the folder does neither. supervisord gets SIGTERM first and
-ends its programs; the rest get SIGTERM, then SIGKILL. Redis has minutes to save its data. With
---now all get SIGKILL at once. Standard library only. Exit codes: 0 no process is left, 1 a process
-does not die.
+Such a process has the folder's supervisord in its environment. Or it works inside the folder, and
+names the folder on its command line or runs as one of the users without a terminal: a person's
+shell does none of this. supervisord gets SIGTERM first and ends its programs; the rest get SIGTERM,
+then SIGKILL. Redis has minutes to save its data. With --now all get SIGKILL at once. Standard
+library only. Exit codes: 0 no process is left, 1 a process does not die.
 """
 
 import contextlib
@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 SUPERVISORD_SECONDS, REDIS_SECONDS = 250, 240
 TERM_SECONDS = 3
@@ -27,14 +27,42 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
     commands = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
-            directory = os.readlink(f"/proc/{name}/cwd").removesuffix(" (deleted)")
-            if directory != folder and not directory.startswith(folder + "/"):
+            command, owner = read(name, "cmdline"), os.stat(f"/proc/{name}")
+            is_named = f"{folder}/" in command
+            if is_named and command.split()[1:5] == ["-I", "-m", "cgroups", "exec"]:
+                commands[int(name)] = command  # out of sight while it changes its user
                 continue
-            with open(f"/proc/{name}/cmdline", "rb") as file:
-                command = file.read().replace(b"\0", b" ").decode("utf-8", "replace")
-            if os.stat(f"/proc/{name}").st_uid in uids or f"{folder}/" in command:
+            with acting_as(owner) if owner.st_uid in uids else contextlib.nullcontext():
+                directory = os.readlink(f"/proc/{name}/cwd").removesuffix(" (deleted)")
+                is_inside = f"{directory}/".startswith(f"{folder}/")
+                if owner.st_uid not in uids:
+                    is_ours = is_inside and is_named
+                elif is_inside:
+                    is_ours = is_named or read(name, "stat").rpartition(")")[2].split()[4] == "0"
+                else:
+                    is_ours = f"SUPERVISOR_SERVER_URL=unix://{folder}/" in read(name, "environ")
+            if is_ours:
                 commands[int(name)] = command
     return commands
+
+
+def read(pid: str, name: str) -> str:
+    with open(f"/proc/{pid}/{name}", "rb") as file:
+        return file.read().replace(b"\0", b" ").decode("utf-8", "replace")
+
+
+@contextlib.contextmanager
+def acting_as(owner: os.stat_result) -> Iterator[None]:
+    """Act as a process' user: a container's root may not look into it otherwise."""
+    user, group = os.geteuid(), os.getegid()
+    try:
+        if owner.st_uid != user:
+            os.setegid(owner.st_gid)
+            os.seteuid(owner.st_uid)
+        yield
+    finally:
+        os.seteuid(user)
+        os.setegid(group)
 
 
 def send(pids: Iterable[int], *signals: int) -> None:

@@ -12,9 +12,9 @@ import pytest
 
 from provision.connect import hosts as module
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.connect.netns import NetnsConnector
+from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Host, load
-from tests.netns import needs_root, poll
+from tests.netns import poll
 
 INVENTORY = '[cluster]\nname = "many"\nconnection = "netns"\n'
 HOST = '[[hosts]]\nname = "h{0}"\naddress = "198.18.0.{0}"\n'
@@ -77,9 +77,8 @@ def test_closed_at_the_end(hosts: Hosts) -> None:
     assert all(way.closed.is_set() for way in ways)
 
 
-@needs_root
 def test_closing_ends_the_commands_of_all_threads(tmp_path: Path) -> None:
-    connector = NetnsConnector(Host("h1", "198.18.0.1"), "unused")
+    connector = LoopbackConnector(Host("h1", "127.0.0.1"))
 
     def run(name: str) -> int:
         command = f"touch {tmp_path}/{name}; exec sleep 600"

@@ -15,7 +15,8 @@ import pytest
 from faultline.control.host_file import host_file
 from provision.connect.contract import CommandFailed, Connector, RawResult
 from provision.inventory.model import Host
-from tests.netns import poll, require_root
+from tests.machine import require_root
+from tests.netns import poll
 
 HOST = Host(name="h1", address="198.18.0.1")
 CONTENT = os.urandom(300_000)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 import xmlrpc.client
-from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -33,6 +32,8 @@ def test_version() -> None:
     assert facts.version("Redis server v=7.0.15 sha=00000000:0 malloc=jemalloc") == (7, 0, 15)
     assert facts.version("Python 3.11.2") == (3, 11, 2)
     assert facts.version("") == ()
+    assert facts.product("Redis server v=7.0.15 sha=00000000:0") == "Redis 7.0"
+    assert facts.product("Server v=7.2.5 sha=00000000:0") == "Valkey 7.2"
 
 
 def test_paths() -> None:
@@ -85,20 +86,12 @@ def test_who_listens_and_where(tmp_path: Path) -> None:
         command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
         assert process.stdout is not None
-        script = listeners_script(int(process.stdout.readline()))
+        script = listeners_script(sys.executable, "127.0.0.1", int(process.stdout.readline()))
         rows = subprocess.check_output(["sh", "-c", script], text=True)
         (listener,) = facts.listeners(rows)
         assert f"(pid {process.pid})" in listener.process
         assert (listener.address, listener.folder) == ("127.0.0.1", str(tmp_path))
         process.kill()
-
-
-def child_names(process: psutil.Process) -> set[str]:
-    names = set()
-    for child in process.children():
-        with suppress(psutil.NoSuchProcess):  # it has ended meanwhile
-            names.add(child.name())
-    return names
 
 
 def test_who_is_just_ending_does_not_listen_any_more() -> None:
@@ -109,12 +102,13 @@ def test_who_is_just_ending_does_not_listen_any_more() -> None:
     ) as ending:
         assert ending.stdin is not None
         assert ending.stdout is not None
-        script = listeners_script(int(ending.stdout.readline()))
+        script = listeners_script(sys.executable, "127.0.0.1", int(ending.stdout.readline()))
         poll(lambda: psutil.Process(ending.pid).status() == psutil.STATUS_ZOMBIE)
+        asks = ["sh", "-c", f"exec {script}"]
         # If the sockets are listed, and the process ends after the first list
-        with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE, text=True) as asking:
+        with subprocess.Popen(asks, stdout=subprocess.PIPE, text=True) as asking:
             asker = psutil.Process(asking.pid)
-            poll(lambda: "sleep" in child_names(asker))
+            poll(lambda: asker.status() == psutil.STATUS_SLEEPING)
             ending.stdin.close()
             # Expect no listener: the port is free then
             assert facts.listeners(asking.communicate(timeout=60)[0]) == ()

@@ -16,6 +16,7 @@ import re
 import socket
 import time
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Any, TypeVar
 
 import redis
@@ -28,6 +29,7 @@ from wc.backends.breaker import Breaker
 from wc.backends.error_counts import ErrorCounts
 from wc.backends.redis import functions
 from wc.backends.redis.client import GuardedRedis, Packer
+from wc.backends.redis.cuts import StallingConnection
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
@@ -73,8 +75,8 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
     }
 
 
-def server(address: ReplicaAddress, user: str, password: str) -> Replica:
-    """Return the replica that consists of the server at this address."""
+def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None = None) -> Replica:
+    """Return the replica that consists of the server at this address. It obeys ``cuts``."""
 
     def pool(seconds: float) -> redis.ConnectionPool:
         connection_options = options(user, password, seconds)
@@ -83,6 +85,8 @@ def server(address: ReplicaAddress, user: str, password: str) -> Replica:
             socket.TCP_USER_TIMEOUT: round(1000 * seconds),
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
         }
+        if cuts:
+            connection_options |= {"connection_class": StallingConnection, "cuts": cuts}
         return redis.ConnectionPool(
             host=address.host, port=address.port, command_packer=Packer(), **connection_options
         )

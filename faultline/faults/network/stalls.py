@@ -1,0 +1,52 @@
+"""Partitions of hosts without a firewall: our own Redis clients stall (wc/backends/redis/cuts.py).
+
+Both ends of a cut get a file for it. No other program is affected.
+"""
+
+from __future__ import annotations
+
+from faultline.faults.network.topology import Cuts
+from faultline.faults.registry import FaultCommands
+from provision.connect.factory import abilities
+from provision.host.layout import cuts_folder
+from provision.inventory.model import Host, Inventory
+from provision.placement import REMEDY
+
+NOTE = "no firewall is involved: calls of faultline's own Redis clients stall"
+
+
+def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool = False) -> str:
+    """Return why a cluster's hosts cannot have a partition, with the remedy; "" if they can.
+
+    It may be one `of_packets`, with losses, rates, delays or ports, or cut `only_links`.
+    """
+    if abilities(inventory).has_firewall:
+        return ""
+    mode = inventory.redis.replication
+    if of_packets:
+        what = "lose, slow down or select packets (--loss, --rate, --delay, --port)"
+    elif inventory.programs and not only_links:
+        what = f"cut your own programs ({', '.join(one.name for one in inventory.programs)})"
+    elif mode in ("wait", "raft"):
+        what = f'cut the servers of replication = "{mode}"'
+    else:
+        return ""
+    return f"hosts that are plain processes have no firewall to {what}; {REMEDY}"
+
+
+def commands(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultCommands:
+    """Return the commands for one end of the cuts or links of the partition called `name`."""
+    folder, files = cuts_folder(inventory.folder(host)), []
+    peers: dict[str, list[str]] = {}
+    for peer in inventory.hosts:
+        calls, answers = (host.name, peer.name) in cuts | links, (peer.name, host.name) in cuts
+        for direction in ["to"] * calls + ["from"] * answers:
+            files.append(f"{folder}/{peer.address}:{inventory.redis.port}_{direction}_{name}")
+        if calls or answers:
+            lost = "connection to" if calls and answers else "calls to" if calls else "answers from"
+            peers.setdefault(lost, []).append(peer.name)
+    return FaultCommands(
+        text="; ".join(f"no {lost} {', '.join(names)}" for lost, names in peers.items()),
+        apply=f"mkdir -p -m 755 {folder} && touch {' '.join(files)}",
+        heal=f"rm -f {' '.join(files)}",
+    )

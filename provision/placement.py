@@ -1,0 +1,176 @@
+"""Place a cluster's hosts on this machine: in network namespaces, or as plain processes.
+
+A cluster keeps its kind until it is destroyed. A new one with `connection = "auto"` gets namespaces
+if a trial of them works. Plain processes get addresses in 127/8 that follow from the user and the
+cluster's folder, so clusters run side by side.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+from zlib import crc32
+
+from provision import own_namespaces, system_programs
+from provision.connect.factory import abilities
+from provision.exit_codes import UsageError
+from provision.inventory.checks import SOCKET_PATH_BYTES
+from provision.inventory.model import Inventory
+from provision.inventory.schema import DEFAULT_DATA
+
+#: The file that marks a folder as made by provision: without it, destroy removes nothing. That of
+#: a cluster of plain processes contains the word LOOPBACK.
+MARK = ".faultline"
+NETNS, LOOPBACK = "netns", "loopback"
+KINDS = {NETNS: "network namespaces", LOOPBACK: "plain processes"}
+#: Capabilities by bit: those that hosts in namespaces need, and those for users of their own.
+FOR_NAMESPACES = {12: "NET_ADMIN", 19: "SYS_PTRACE", 21: "SYS_ADMIN"}
+FOR_USERS = {0: "CHOWN", 1: "DAC_OVERRIDE", 3: "FOWNER", 5: "KILL", 6: "SETGID", 7: "SETUID"}
+#: The remedy for all that plain processes cannot do.
+REMEDY = 'that needs hosts in namespaces or over SSH: docs/hosts.md, "What works where"'
+
+
+def placed(inventory: Inventory) -> Inventory:
+    """Return the inventory with the kind, addresses and folder that its hosts have here.
+
+    Raises UsageError.
+    """
+    name, wanted = inventory.cluster.name, inventory.cluster.connection
+    if wanted == "ssh":
+        return inventory
+    if not system_programs.is_linux():
+        raise UsageError(
+            f'{inventory.path}: hosts on this machine need Linux: use connection = "ssh", or a'
+            " container (docs/hosts.md)"
+        )
+    kind, data = _existing(name)
+    if kind and wanted not in ("auto", kind):
+        raise UsageError(
+            f'{inventory.path}: connection = "{wanted}", but the hosts of cluster {name} are'
+            f' {KINDS[kind]}: write "auto" to go on with them, or to destroy them first'
+        )
+    fallback = obstacle() if wanted == "auto" and not kind else ""
+    kind = kind or (wanted if wanted != "auto" else LOOPBACK if fallback else NETNS)
+    inventory = replace(inventory, cluster=replace(inventory.cluster, connection=kind))
+    if abilities(inventory).has_namespace:
+        return inventory
+    return _on_loopback(inventory, data or _new_folder(inventory), fallback)
+
+
+def obstacle() -> str:
+    """Return why this user cannot have hosts in namespaces here; "" if a trial of them works."""
+    if os.geteuid() == 0 and (missing := missing_capabilities()):
+        return f"this container's root lacks {', '.join(missing)}"
+    may_install = os.geteuid() == 0 and not own_namespaces.is_only_user()
+    if reason := system_programs.namespace_error(may_install=may_install):
+        return (own_namespaces.forbidding_setting() if os.geteuid() else "") or reason
+    return ""
+
+
+def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
+    """Return the capabilities that this process lacks, as root may in a container."""
+    status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
+    effective = int(status["CapEff"], 16)
+    return [name for bit, name in needed.items() if not effective >> bit & 1]
+
+
+def note(inventory: Inventory) -> str:
+    """Return a line that says that hosts are plain processes, and why; "" for other hosts."""
+    if abilities(inventory).has_firewall:
+        return ""
+    why = inventory.cluster.fallback and f", not namespaces: {inventory.cluster.fallback}"
+    return f"hosts are plain processes on {inventory.cluster.subnet}{why}"
+
+
+def astray(inventory: Inventory, text: str) -> str:
+    """Return a reason if the text names an address that a host has only in the inventory, or ""."""
+    named = re.findall(r"\d+(?:\.\d+){3}", text)
+    for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
+        if address in named:
+            return (
+                f"{address} would lead off this machine: hosts are plain processes here, and"
+                f" {host.name} has {host.address}"
+            )
+    return ""
+
+
+def _folders() -> list[str]:
+    """Return the folders that may hold this user's plain processes, the best first."""
+    if os.geteuid() == 0 and os.access(os.path.dirname(DEFAULT_DATA), os.W_OK):
+        return [DEFAULT_DATA]
+    shared = f"{os.path.realpath('/var/tmp')}/faultline-{os.geteuid()}"  # noqa: S108
+    return [os.path.realpath(own_namespaces.folder() / "hosts"), shared]
+
+
+def _existing(name: str) -> tuple[str, str]:
+    """Return the kind of this user's cluster of that name, and the folder of plain processes."""
+    for data in filter(_is_ours, _folders()):
+        with suppress(OSError):
+            if LOOPBACK in Path(data, name, MARK).read_text():
+                return LOOPBACK, data
+    data = DEFAULT_DATA if os.geteuid() == 0 else f"{own_namespaces.folder()}/lib/faultline"
+    return NETNS if os.path.exists(f"{data}/{name}/{MARK}") else "", ""
+
+
+def _new_folder(inventory: Inventory) -> str:
+    """Return the first folder that this user can make, and whose path hosts' files can contain."""
+    longest = max(len(host.name) for host in inventory.hosts)
+    for data in _folders():
+        socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"
+        there = next(filter(os.path.exists, (Path(data), *Path(data).parents)))
+        is_plain = re.fullmatch(r"[\w./-]+", data, re.ASCII)
+        is_usable = is_plain and len(socket) <= SOCKET_PATH_BYTES and os.access(there, os.W_OK)
+        if data == DEFAULT_DATA or (is_usable and _is_ours(data)):
+            return data
+    raise UsageError(
+        f"no folder for the hosts' files: none of {', '.join(_folders())} is yours, with a short"
+        " path without blanks and accents: name one by XDG_DATA_HOME"
+    )
+
+
+def _is_ours(data: str) -> bool:
+    """Return False if another user has made this folder, whose programs we would run."""
+    try:
+        status = os.lstat(data)
+    except OSError:
+        return True
+    return data == DEFAULT_DATA or (status.st_uid == os.geteuid() and stat.S_ISDIR(status.st_mode))
+
+
+def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
+    written = subnet = inventory.cluster.subnet
+    if not written.is_loopback:
+        size = min(max(256, written.num_addresses), 1 << 22)
+        seed = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
+        # Not the first block, with 127.0.0.1, nor the last.
+        first = IPv4Address("127.0.0.0") + size * (1 + seed % ((1 << 24) // size - 2))
+        subnet = IPv4Network((first, max(10, written.prefixlen)))
+    moved = [
+        str(subnet[int(IPv4Address(h.address)) % subnet.num_addresses]) for h in inventory.hosts
+    ]
+    cluster = replace(
+        inventory.cluster,
+        subnet=subnet,
+        one_user=data != DEFAULT_DATA
+        or own_namespaces.is_only_user()
+        or bool(missing_capabilities(FOR_USERS)),
+        fallback=fallback,
+        written=tuple(host.address for host in inventory.hosts if subnet != written),
+    )
+    hosts = zip(inventory.hosts, moved, strict=True)
+    inventory = replace(
+        inventory,
+        cluster=cluster,
+        hosts=tuple(replace(host, address=new, ssh_address=new, data=data) for host, new in hosts),
+    )
+    for program in inventory.programs:
+        text = " ".join((*program.words, *(value for _, value in program.environment)))
+        if reason := astray(inventory, text):
+            where = f"{inventory.path}: [[programs]] {program.name}"
+            raise UsageError(f"{where}: {reason}: write {{address}} or {{all:PORT}}")
+    return inventory

@@ -1,0 +1,89 @@
+"""The kind of hosts that a cluster gets on this machine, and what plain processes cannot do."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+import toml
+
+from faultline.chaos import scenario
+from faultline.faults.network.options import PartitionOptions, parse_partition
+from provision import placement
+from provision.exit_codes import UsageError
+from provision.inventory.model import Inventory, load
+
+Place = Callable[..., Inventory]
+PROGRAM = {"name": "node", "command": "serve {address}:7000"}
+
+
+@pytest.fixture
+def data() -> Iterator[Path]:
+    with TemporaryDirectory(dir="/var/tmp") as folder:  # short enough for sockets
+        yield Path(folder)
+
+
+@pytest.fixture
+def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
+    """Places inventories on a machine without namespaces, for a user with accents in the home."""
+    monkeypatch.setattr(placement, "obstacle", lambda: "they are forbidden")
+    monkeypatch.setattr(placement, "_folders", lambda: [f"{data}/josé", str(data)])
+
+    def place(name: str = "placed", connection: str = "auto", **tables: Any) -> Inventory:
+        path = data / "inventory.toml"
+        path.write_text(toml.dumps({"cluster": {"name": name, "connection": connection}, **tables}))
+        return placement.placed(load(path))
+
+    return place
+
+
+def test_without_namespaces_clusters_get_addresses_of_their_own(place: Place, data: Path) -> None:
+    one, other = place("one"), place("other")
+    assert placement.note(one).endswith(".0/24, not namespaces: they are forbidden")
+    assert one.cluster.subnet.is_loopback
+    assert [host.address for host in one.hosts] == [str(one.cluster.subnet[n]) for n in (1, 2, 3)]
+    assert place("one").hosts == one.hosts != other.hosts
+    assert one.folder(one.hosts[0]) == f"{data}/one/h1"
+    assert place(connection="netns").cluster.connection == "netns"  # provision refuses it
+    with pytest.raises(UsageError, match=r"198.18.0.2 would lead off this machine"):
+        place(programs=[PROGRAM | {"command": "serve --peer=198.18.0.2:7000"}])
+
+
+def test_a_cluster_keeps_its_kind(
+    place: Place, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Given plain processes, on a machine that has got namespaces since
+    (data / "old").mkdir()
+    (data / "old" / placement.MARK).write_text("loopback\n")
+    monkeypatch.setattr(placement, "obstacle", lambda: "")
+    assert place("old").cluster.connection == "loopback"
+    assert place("new").cluster.connection == "netns"
+    with pytest.raises(UsageError, match="the hosts of cluster old are plain processes"):
+        place("old", "netns")
+
+
+@pytest.mark.parametrize(
+    ("tables", "options", "reason"),
+    [
+        ({}, {"loss": "30"}, "lose, slow down or select packets"),
+        ({}, {"port": "7000"}, "lose, slow down or select packets"),
+        ({"programs": [PROGRAM]}, {}, r"cut your own programs \(node\)"),
+        ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "cut the servers"),
+    ],
+)
+def test_what_needs_a_firewall_is_refused(
+    place: Place, tables: dict[str, Any], options: dict[str, Any], reason: str
+) -> None:
+    with pytest.raises(UsageError, match=f"no firewall to {reason}.*in namespaces or over SSH"):
+        parse_partition(place(**tables), PartitionOptions(**options))
+
+
+def test_chaos_draws_only_what_can_be_done(place: Place) -> None:
+    assert "partition" not in scenario.faults_of(place(programs=[PROGRAM]))
+    drawn = scenario.draw(
+        place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1
+    )
+    assert {step.words[1] for step in drawn.steps} == {"--isolate", "--ring"}

@@ -1,0 +1,62 @@
+"""Cuts between hosts that have no firewall: a connection stalls as if its packets were dropped.
+
+A partition puts an empty file ADDRESS:PORT_DIRECTION_ID into the host's folder of cuts. With the
+direction `to`, nothing is sent to that server. With `from`, the server runs calls, but its answers
+are held back. A new connection needs both. A call goes on when the cut ends, or fails at its usual
+time-out.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+import redis
+
+POLL_SECONDS = 0.02
+
+
+class StallingConnection(redis.Connection):
+    def __init__(self, *, cuts: Path, **options: Any) -> None:
+        self._cuts = cuts
+        super().__init__(**options)  # type: ignore[no-untyped-call]
+
+    def _connect(self) -> Any:
+        if not self._passes("", time.monotonic(), self.socket_connect_timeout):
+            raise TimeoutError
+        return super()._connect()  # type: ignore[no-untyped-call]
+
+    def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        if self._sock and not self._passes("to", time.monotonic(), self.socket_timeout):
+            raise self._timed_out()
+        super().send_packed_command(command, check_health)  # type: ignore[no-untyped-call]
+
+    def read_response(self, *arguments: Any, **options: Any) -> Any:
+        began = time.monotonic()
+        try:
+            return super().read_response(*arguments, **options)
+        finally:  # an error of the server is an answer too
+            if self._sock and not self._passes("from", began, self.socket_timeout):
+                raise self._timed_out()
+
+    def _passes(self, direction: str, began: float, seconds: float | None) -> bool:
+        """Wait while that direction, or any for "", is cut. Return False after the time-out."""
+        prefix = f"{self.host}:{self.port}_{direction}"
+        while any(name.startswith(prefix) for name in _names(self._cuts)):
+            if seconds is not None and time.monotonic() > began + seconds:
+                return False
+            time.sleep(POLL_SECONDS)
+        return True
+
+    def _timed_out(self) -> redis.TimeoutError:
+        self.disconnect()  # type: ignore[no-untyped-call]
+        return redis.TimeoutError(f"Timeout reading from {self.host}:{self.port}")
+
+
+def _names(folder: Path) -> list[str]:
+    try:
+        return os.listdir(folder)
+    except FileNotFoundError:  # there has been no cut yet
+        return []
