@@ -4,6 +4,7 @@
 
 # Outside home folders, which other users often cannot read.
 corpora=/var/lib/faultline-corpora
+[ -w /var/lib ] || corpora=${XDG_CACHE_HOME:-$HOME/.cache}/faultline/corpora
 
 # workers_may_read FOLDER: succeeds if the workers' user can read all files below it.
 workers_may_read() {

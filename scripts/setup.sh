@@ -28,12 +28,12 @@ require_debian() {
 }
 
 # install_programs PROGRAM...: install the system programs that hosts need, and these. Who may install
-# nothing here is told what is missing.
+# nothing here is told what is missing; the script ends if no cluster can run without it.
 install_programs() {
     local table=(provision/system_programs.py --inventory "${FAULTLINE_INVENTORY:-inventory.toml}" "$@")
     local missing=python3
     ! command -v python3 >/dev/null || ! missing=$(python3 -I -S "${table[@]}" --packages) || return 0
-    if command -v apt-get >/dev/null && may_be_root; then
+    if may_install; then
         # shellcheck disable=SC2086 # names of packages
         install_packages $missing
         [ "$missing" != python3 ] || install_programs "$@"
@@ -43,6 +43,8 @@ install_programs() {
         python3 -I -S "${table[@]}" >&2 || exit 2
     fi
 }
+
+may_install() { command -v apt-get >/dev/null && may_be_root; }
 
 # may_be_root: succeeds for root, and for users who seem to be allowed to use sudo. It asks for no
 # password: sudo would report the others.
@@ -99,37 +101,35 @@ install_packages() {
     done
 }
 
-# find_python: print the path of the system's Python, 3.11 or later.
+# find_python: print the path of `python3` if it is 3.11 or later and hosts' users can run it, else
+# that of the system's.
 find_python() {
     python3 -I -S provision/system_programs.py --python ||
-        die "Python 3.11 or later is needed; this system's is $(/usr/bin/python3 --version 2>&1)."
+        die "Python 3.11 or later is needed; this one is $(python3 --version 2>&1)."
 }
 
-# make_environment GROUP...: install the dependencies and these optional groups into .venv.
+# make_environment GROUP...: install the project, editable, with these optional groups into .venv.
 make_environment() {
     local python stamp group missing=no pinned=provision/build/requirements.txt
-    python=$(find_python)
-    stamp="$("$python" --version) $(cat pyproject.toml "$pinned" | cksum)"
+    if [ ! -x .venv/bin/python ]; then
+        python=$(find_python)
+        "$python" -m venv --clear .venv
+    fi
+    stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
+    [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes what it was not asked for
     for group in "$@"; do
         [ "$(cat ".venv/made-$group" 2>/dev/null)" = "$stamp" ] || missing=yes
     done
     [ "$missing" = yes ] || return 0
-    say "Installing Python packages into $project/.venv (half a minute)"
-    [ -x .venv/bin/python ] || "$python" -m venv .venv
+    say "Installing faultline and its Python packages into $project/.venv (about a minute)"
+    [ -x .venv/bin/fab ] || rm -f .venv/made-*
+    .venv/bin/python -c 'import pip' 2>/dev/null || .venv/bin/python -m ensurepip >/dev/null # uv's has none
     # Packages that hosts run too are installed here in the same versions.
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
-    for group in "$@"; do
-        # The project itself is not installed: it runs from this folder.
-        .venv/bin/python - "$group" <<'PY' >.venv/requirements.txt
-import sys, tomllib
-project = tomllib.load(open("pyproject.toml", "rb"))["project"]
-print("\n".join(project["dependencies"] + project["optional-dependencies"][sys.argv[1]]))
-PY
-        # Tests write their own bytecode, and compiling all packages would double the time.
-        local compile=--compile
-        [ "$group" = control ] || compile=--no-compile
-        .venv/bin/pip install --quiet --disable-pip-version-check "$compile" \
-            -r .venv/requirements.txt -c .venv/constraints.txt
-        echo "$stamp" >".venv/made-$group"
-    done
+    # Tests write their own bytecode, and compiling all their packages would double the time.
+    local compile=--compile IFS=,
+    [ "$*" = control ] || compile=--no-compile
+    .venv/bin/python -m pip install --quiet --disable-pip-version-check "$compile" \
+        --editable ".[$*]" -c .venv/constraints.txt
+    for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
 }

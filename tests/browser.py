@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from selenium import webdriver
 
+from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, poll
 
 #: Of what Chromium might ask the network for by itself.
@@ -28,11 +29,9 @@ OFFLINE = (
 
 @pytest.fixture
 def browser(tmp_path: Path) -> Iterator[webdriver.Chrome]:
-    """In CI a missing one is a failure."""
     program, driver = shutil.which("chromium"), shutil.which("chromedriver")
     if not program or not driver:
-        reason = "needs the Debian packages chromium and chromium-driver"
-        pytest.fail(reason) if os.environ.get("CI") else pytest.skip(reason)
+        skip("needs the Debian packages chromium and chromium-driver")
     options = webdriver.ChromeOptions()
     options.binary_location = program
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
@@ -40,6 +39,8 @@ def browser(tmp_path: Path) -> Iterator[webdriver.Chrome]:
     for argument in ("--headless=new", f"--user-data-dir={tmp_path}/profile", *OFFLINE, *root):
         options.add_argument(argument)
     found = webdriver.Chrome(options, webdriver.ChromeService(driver))
+    found.get("about:blank")
+    found.get_log("browser")  # without a network, its start page complains
     yield found
     found.quit()
 

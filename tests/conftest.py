@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections import Counter
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -45,6 +46,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if not item.get_closest_marker("xdist_group"):  # else one process runs a file
             item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
+        marks = {mark.name for mark in item.iter_markers()}
+        if marks & {"cluster", "needs"} and "main" not in marks:
+            item.add_marker(pytest.mark.slow)
     items.sort(key=lambda item: not item.nodeid.startswith(FIRST))
 
 
@@ -61,6 +65,14 @@ class Reasons:
         lines = str(crash.message if crash else report.longrepr).strip().splitlines()
         reason = lines[0][:300] if lines else "no reason"
         self._terminal.write_line(f"\n{report.nodeid} ({report.when}): {reason}")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Say how many tests were skipped for each reason."""
+    skipped = terminalreporter.stats.get("skipped", ())
+    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
+    for reason, number in reasons.most_common():
+        terminalreporter.write_line(f"{number} skipped: {reason}")
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:

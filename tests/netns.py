@@ -9,7 +9,6 @@ import inspect
 import json
 import os
 import secrets
-import shutil
 import subprocess
 import sys
 import time
@@ -20,20 +19,19 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-import pytest
 import toml
 
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.host import namespaces
-from provision.host.fact_commands import PROCESS_INFO, PYTHON
+from provision.host.fact_commands import PROCESS_INFO
 from provision.host.facts import process_infos, program_name
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory, load
+from provision.placement import placed
 from tests import forked
+from tests.machine import require_root
 
-#: Marks tests that run as an ordinary user too, but for this one.
-needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 CHECKOUT = Path(__file__).resolve().parent.parent
 FAB = Path(sys.executable).with_name("fab")
 #: Deadlines, not expectations: other work may share the machine, and one that is kept is free.
@@ -67,7 +65,7 @@ Match User root
 
 @lru_cache  # tests ask for a host's folder thousands of times
 def _load(path: Path, _written: int) -> Inventory:
-    return load(path)
+    return placed(load(path))
 
 
 @dataclass
@@ -127,7 +125,7 @@ class TestCluster:
         """Process ids by program name, as supervisord on the host has them."""
         folder = self.folder(host)
         # Sooner than supervisorctl says it.
-        asked = f"{PYTHON} -I -S - {folder}/run/supervisor.sock"
+        asked = f"{folder}/env/bin/python -I -S - {folder}/run/supervisor.sock"
         said = self.connector(host).run(asked, stdin=PROCESS_INFO.read_bytes(), check=False).stdout
         infos = process_infos(said) or []
         return {program_name(i): i["pid"] for i in infos if i["statename"] == "RUNNING"}
@@ -136,15 +134,6 @@ class TestCluster:
         """Whether every program that the host should have runs."""
         inventory = self.inventory
         return set(self.programs(host)) == set(program_names(inventory, inventory.host(host)))
-
-
-def require_root() -> None:
-    """Skip on a laptop without root; in CI a missing part is a failure."""
-    if os.geteuid() == 0 and shutil.which("redis-server"):
-        return
-    if os.environ.get("CI"):
-        pytest.fail("cluster tests need root and redis-server")
-    pytest.skip("needs root and redis-server")
 
 
 def unique_name() -> str:

@@ -19,6 +19,7 @@ from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.probe import Measurement, probe
 from cgroups.signals import Signals
+from tests.machine import skip
 from tests.netns import poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
@@ -38,7 +39,7 @@ def tree(request: pytest.FixtureRequest) -> Hierarchy:
         return Signals()
     tree = hierarchy()
     if not tree.version:
-        (pytest.fail if os.environ.get("CI") else pytest.skip)("no control groups")
+        skip("no control groups")
     return tree
 
 

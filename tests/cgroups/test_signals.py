@@ -17,7 +17,6 @@ from faultline.faults.host import processes
 from tests.cgroups.test_groups import limited_to
 from tests.netns import poll, unique_name
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 TREE = Signals()
 
 

@@ -17,9 +17,10 @@ import pytest
 import faultline
 from faultline import host_network
 from provision import own_namespaces
-from tests.netns import CHECKOUT, TestCluster, needs_root, poll, unique_name, write_inventory
+from tests.machine import needs_namespaces
+from tests.netns import CHECKOUT, TestCluster, poll, unique_name, write_inventory
 
-pytestmark = needs_root
+pytestmark = needs_namespaces
 
 
 @pytest.fixture
@@ -67,7 +68,7 @@ def test_sockets_made_inside_a_host_stay_there(
     assert host_network._network(made.result()) != os.stat("/proc/self/ns/net").st_ino
     # If a socket outside connects to a host, expect a refusal: it would leave this machine
     with (
-        host_network.guarded({"127.0.0.9": "h1"}),
+        host_network.guarded({"127.0.0.9": "127.0.0.9 is h1: connect inside"}),
         socket.socket() as outside,
         pytest.raises(OSError, match=r"127\.0\.0\.9 is h1: connect in"),
     ):

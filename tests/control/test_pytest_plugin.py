@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns import CHECKOUT, require_root, unique_name
+from tests.machine import require_root
+from tests.netns import CHECKOUT, unique_name
 
 pytestmark = pytest.mark.cluster
 INVENTORY = """
@@ -54,7 +55,7 @@ def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
     (tmp_path / "test_own.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\nfaultline_inventory = own.toml\n")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-p", "faultline.pytest_plugin", "--strict-markers"],
+        [sys.executable, "-m", "pytest", "--strict-markers"],
         cwd=tmp_path,
         env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
         capture_output=True,

@@ -10,7 +10,7 @@ import pytest
 from faultline.control import user_file
 from faultline.control.runs.folder import RunFolders
 from provision.exit_codes import UsageError
-from tests.netns import needs_root
+from tests.machine import needs_root
 
 
 def test_links_permissions_and_neighbours_stay(tmp_path: Path) -> None:

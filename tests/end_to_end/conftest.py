@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import tempfile
@@ -13,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.machine import skip
 from tests.netns import TestCluster, netns_cluster, poll
 
 #: The gospels. Tests that need more repeat them.
@@ -82,11 +82,5 @@ def bible(public: Path) -> Corpus:
 
 
 def require_bible() -> None:
-    """In CI install it, and fail without; on a laptop say what to install, and skip."""
-    if shutil.which("bible"):
-        return
-    install = ["apt-get", "install", "-y", "-q", "--no-install-recommends", *BIBLE_PACKAGES]
-    if not os.environ.get("CI"):
-        pytest.skip(f"needs the King James Bible: {' '.join(install)}")
-    subprocess.run(install, check=True)
-    assert shutil.which("bible"), f"{' '.join(BIBLE_PACKAGES)}: no command `bible` in them"
+    if not shutil.which("bible"):
+        skip(f"needs the King James Bible: apt-get install {' '.join(BIBLE_PACKAGES)}")

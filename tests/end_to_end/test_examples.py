@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns import CHECKOUT, require_root, unique_name
+from tests.machine import require_root
+from tests.netns import CHECKOUT, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
 
@@ -27,7 +28,7 @@ def test_examples(tmp_path: Path) -> None:
     _, table, store = (tmp_path / "kv.toml").read_text().partition("[[programs]]")
     inventory.write_text(f"{text}\n{table}{store}")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-p", "faultline.pytest_plugin"],
+        [sys.executable, "-m", "pytest"],
         cwd=tmp_path,
         env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
         capture_output=True,

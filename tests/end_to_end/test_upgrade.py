@@ -6,7 +6,6 @@ disks and into Redis is what the new version must read.
 
 from __future__ import annotations
 
-import os
 import pwd
 import subprocess
 from collections import Counter
@@ -30,6 +29,7 @@ from tests.end_to_end.support import (
     workers,
 )
 from tests.large import each
+from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, netns_cluster
 from wc.backends.redis.keys import JobKeys
 
@@ -53,16 +53,14 @@ def git(*words: str) -> subprocess.CompletedProcess[bytes]:
 
 @pytest.fixture(params=each(len(old_commits()), old_commits()))
 def old_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """The old commit's files. Without the history: a failure in CI, a skip on a laptop."""
+    """The old commit's files. A shallow clone lacks them."""
     commit = request.param
     archive = git("archive", "--format=tar", commit)
     if archive.returncode != 0:
         reason = (
             f"no commit {commit} here ({archive.stderr.decode().strip()}): git fetch --unshallow"
         )
-        if os.environ.get("CI"):
-            pytest.fail(reason)
-        pytest.skip(reason)
+        skip(reason)
     tree = tmp_path / "old"
     tree.mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)

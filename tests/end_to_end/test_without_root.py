@@ -11,8 +11,10 @@ from tempfile import mkdtemp
 
 import pytest
 
+from provision.build.cache import cache
 from tests.docs.test_guide import typed
-from tests.netns import CHECKOUT, poll, require_root, unique_name
+from tests.machine import require_root
+from tests.netns import CHECKOUT, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 #: Runs a command for the user, who can read the project's environment at its own path: the folders
@@ -28,6 +30,7 @@ exec "${{@:2}}" su -w "$packages" - "$0" -c "$1"
 """
 #: The words before a command whose / is not the machine's: the kernel then refuses namespaces.
 ELSEWHERE = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
+CLONE = "répertoire"
 
 
 class Student:
@@ -40,7 +43,7 @@ class Student:
         """What the script prints in the clone. The test fails unless it exits with `code`."""
         words = ["unshare", "--mount", "bash", "-c", SHOW_ENVIRONMENT, self.name]
         done = subprocess.run(
-            [*words, f"set -e; cd ~/clone; {script}", *place],
+            [*words, f"set -e; unset LANG; cd ~/{CLONE}; {script}", *place],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -70,8 +73,10 @@ def student() -> Iterator[Student]:
         )
         if allowed.returncode:
             pytest.skip(f"this machine allows no user namespaces: {allowed.stderr.strip()}")
-        subprocess.run(["git", "clone", "-q", CHECKOUT, home / "clone"], check=True)
-        (home / "clone/.venv").symlink_to(CHECKOUT / ".venv")
+        subprocess.run(["git", "clone", "-q", CHECKOUT, home / CLONE], check=True)
+        (home / CLONE / ".venv").symlink_to(CHECKOUT / ".venv")
+        for wheels in cache().glob("wheels/" + "[0-9a-f]" * 16):  # not those being downloaded
+            shutil.copytree(wheels, home / ".cache/faultline/wheels" / wheels.name)
         subprocess.run(["chown", "-Rh", f"{name}:", home], check=True)
         yield Student(name, home)
     finally:
@@ -107,7 +112,7 @@ def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
     assert subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1
     left = {path.name for path in (student.home / ".local/share/faultline").glob("*/*/*")}
     assert left == {"faultline-corpora"}
-    assert os.listdir(student.home / "clone/runs")  # these are the user's
+    assert os.listdir(student.home / CLONE / "runs")  # these are the user's
 
 
 def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
@@ -116,6 +121,21 @@ def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
     assert '[workers] user = "nobody" needs another user' in printed
     printed = student.types(".venv/bin/fab grade labs/reference", code=2)
     assert "which only the machine's root can make. Type:\nsudo " in printed
-    printed = student.types(".venv/bin/fab status", code=2, place=ELSEWHERE)
+    inventory = 'sed \'s/"auto"/"netns"/\' inventory.toml >own.toml'
+    status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
+    printed = student.types(status, code=2, place=ELSEWHERE)
     assert "Operation not permitted" in printed
-    assert "Or use hosts over SSH, or type:\nsudo " in printed
+    assert "use hosts over SSH, or type:\nsudo " in printed
+
+
+def test_a_user_who_can_make_no_namespaces_gets_plain_processes(student: Student) -> None:
+    slow = ".venv/bin/fab slow-worker --cpu 50"
+    printed = student.types(f"scripts/quickstart; {slow}", place=ELSEWHERE)
+    assert "hosts are plain processes on 127." in printed
+    assert "recounted serially" in printed
+    # Expect the cluster to keep its kind where namespaces are allowed
+    printed = student.types(".venv/bin/fab partition")
+    assert "no firewall is involved" in printed
+    student.types(".venv/bin/fab destroy --yes")
+    poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
+    assert not list(student.home.glob(".local/share/faultline/*/hosts"))

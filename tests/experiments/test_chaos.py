@@ -25,7 +25,8 @@ from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from provision.exit_codes import UsageError
 from provision.inventory.model import load
-from tests.netns import needs_root, write_inventory
+from tests.machine import needs_root
+from tests.netns import write_inventory
 
 
 def seen(

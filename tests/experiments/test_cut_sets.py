@@ -12,7 +12,8 @@ import pytest
 
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
-from tests.netns import CHECKOUT, poll, require_root, unique_name
+from tests.machine import require_root
+from tests.netns import CHECKOUT, poll, unique_name
 
 SECONDS = 300
 

@@ -21,7 +21,8 @@ from selenium.webdriver.common.by import By
 from faultline.chaos.scenario import Scenario, Step
 from faultline.experiments.lab import FaultMissed, LabCluster
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
-from tests.netns import TestCluster, poll, require_root, unique_name, write_inventory
+from tests.machine import require_root
+from tests.netns import TestCluster, poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("chromium", "chromium-driver")]
 HOSTS = ("h1", "h2", "h3")

@@ -10,7 +10,8 @@ from selenium import webdriver
 from selenium.webdriver.common.by import By
 
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
-from tests.netns import TestCluster, poll, require_root, unique_name, write_inventory
+from tests.machine import require_root
+from tests.netns import TestCluster, poll, unique_name, write_inventory
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("chromium", "chromium-driver")]
 CHAOS = """

@@ -10,15 +10,11 @@ from typing import Any
 import pytest
 
 from tests.end_to_end.support import admin, host_names
-from tests.large import large
+from tests.large import each
 from tests.netns import netns_cluster
 from tests.wc.support import mutants
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.timeout(3600),
-    large,
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(3600)]
 BUGS = (
     "a duplicate is applied again",
     "repair drops a dot",
@@ -30,7 +26,7 @@ LEFTOVERS = "every fault ends, and leaves nothing"
 FAULTS = "pause,kill-worker,partition"
 
 
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", each(len(BUGS), BUGS))
 def test_a_planted_bug_is_found(
     tmp_path: Path, name: str, record_property: pytest.RecordProperty
 ) -> None:

@@ -5,7 +5,6 @@ scripts/fuzz runs them for longer.
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from tests.fuzz.build import (
 from tests.fuzz.run import run
 from tests.fuzz.seeds import write_seeds
 from tests.large import each
+from tests.machine import skip
 
 pytestmark = pytest.mark.needs("clang", "libclang-rt-dev")
 
@@ -41,9 +41,7 @@ def _clang() -> None:
     """Whatever needs clang is skipped without; CI must have it."""
     if shutil.which("clang") is None:
         reason = f"there is no clang: apt-get install {PACKAGES}"
-        if os.environ.get("CI"):
-            pytest.fail(reason)
-        pytest.skip(reason)
+        skip(reason)
 
 
 @pytest.mark.parametrize("target", TARGETS)

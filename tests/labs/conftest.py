@@ -8,7 +8,7 @@ import pytest
 
 from faultline.grader.grading import Data
 from faultline.grader.tweets import make_data
-from tests.netns import require_root
+from tests.machine import require_root
 
 
 @pytest.fixture(scope="session")

@@ -18,7 +18,8 @@ import pytest
 from faultline.grader.grading import Data
 from faultline.grader.judge import judge
 from faultline.grader.task import Outcome, Task
-from tests.netns import CHECKOUT, poll, require_root
+from tests.machine import require_root
+from tests.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

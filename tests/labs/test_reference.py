@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.labs.planted import REFERENCE
-from tests.netns import require_root
+from tests.machine import require_root
 
 pytestmark = pytest.mark.cluster
 

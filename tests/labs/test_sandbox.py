@@ -19,7 +19,8 @@ from faultline.grader.host import activity
 from faultline.grader.redis_service import Entries
 from faultline.grader.task import Outcome, Task
 from tests.labs.planted import REFERENCE
-from tests.netns import CHECKOUT, poll, require_root
+from tests.machine import require_root
+from tests.netns import CHECKOUT, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 

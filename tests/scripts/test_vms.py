@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns import needs_root
+from tests.machine import needs_root
 
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
 VMS = CHECKOUT / "scripts" / "vms"

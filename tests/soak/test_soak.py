@@ -9,7 +9,8 @@ from random import Random
 
 import pytest
 
-from tests.netns import TestCluster, needs_root, unique_name
+from tests.machine import needs_root
+from tests.netns import TestCluster, unique_name
 from tests.soak.commands import Commands, Finding
 from tests.soak.inputs import Inputs
 from tests.soak.leftovers import leftovers

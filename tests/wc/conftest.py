@@ -1,4 +1,3 @@
-import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -9,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.machine import skip
 from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
 from wc.backends import replica_set
 from wc.backends.redis import replica
@@ -73,11 +73,9 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture(scope="session")
 def compiled() -> ModuleType:
-    """The compiled kernel; CI must have it."""
+    """The compiled kernel."""
     try:
         from wc.counts import c_kernel  # noqa: PLC0415 - it may not be built
     except ImportError as error:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(f"{error}: build it with `python -m provision.build.extension`")
+        skip(f"{error}: build it with `python -m provision.build.extension`")
     return c_kernel

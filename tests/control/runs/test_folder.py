@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from faultline.control.runs.folder import RUN, VERDICT, RunError, RunFolders
-from tests.netns import needs_root
+from tests.machine import needs_root
 
 NOBODY = 65534
 

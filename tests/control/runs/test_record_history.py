@@ -13,7 +13,8 @@ from faultline.control.commands.record_history import client_events, record_hist
 from faultline.control.commands.runs import timeline
 from faultline.history.operation import OK, UNKNOWN, Operation
 from provision.exit_codes import DONE, FAILED, UsageError
-from tests.netns import needs_root, unique_name
+from tests.machine import needs_root
+from tests.netns import unique_name
 
 
 @needs_root

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from faultline.faults.network.rules import Rule, put, remove
-from tests.netns import needs_root, unique_name
+from tests.machine import needs_namespaces
+from tests.netns import unique_name
 
 RULES = [
     Rule("filter", "INPUT", "-s 198.18.0.9 -j DROP"),
@@ -42,7 +43,7 @@ def run(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[st
         subprocess.run(["ip", "netns", "delete", name], check=True)
 
 
-@needs_root
+@needs_namespaces
 def test_rules_come_and_go_beside_others(run: Callable[[str], str]) -> None:
     """Given a rule of somebody else, and faults of two clusters, one with the other's name in its
     own. Expect each to remove its own rules, and the last one of a cluster its chains."""

@@ -15,7 +15,7 @@ from provision.host.actions import PreconditionError
 from provision.host.facts import Facts, lines
 from provision.host.site import software
 from provision.inventory.model import Inventory, load
-from tests.netns import needs_root
+from tests.machine import needs_root
 
 SERVER = "/usr/bin/redis-server"
 

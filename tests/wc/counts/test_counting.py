@@ -1,6 +1,5 @@
 """Counts of splits add up to the counts of the whole, in bounded memory; tallies are exact."""
 
-import os
 import tracemalloc
 from collections import Counter
 from itertools import repeat
@@ -9,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.machine import skip
 from tests.wc.support import strategies as given_
 from wc.counts import delta, python_kernel
 from wc.counts import kernel as counting
@@ -22,9 +22,7 @@ def kernel(request):
         try:
             from wc.counts import c_kernel as module  # noqa: PLC0415 - it may not be built
         except ImportError as error:
-            if os.environ.get("CI"):
-                raise
-            pytest.skip(f"{error}: build it with `python -m provision.build.extension`")
+            skip(f"{error}: build it with `python -m provision.build.extension`")
     else:
         module = python_kernel
     with pytest.MonkeyPatch.context() as patch:

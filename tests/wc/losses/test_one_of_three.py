@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from tests.netns import require_root
+from tests.machine import require_root
 from tests.wc.losses.jobs import Job, restart
 from tests.wc.support.cluster import Cluster, Node, eventually
 from tests.wc.support.false_server import FalseServer

@@ -1,0 +1,39 @@
+"""Probes of what this machine lets tests do. Tests that need more are skipped, with the reason."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from functools import cache
+from typing import NoReturn
+
+import pytest
+
+from provision import own_namespaces, placement
+
+
+def skip(reason: str) -> NoReturn:
+    """Skip a test; fail it with FAULTLINE_SKIP=no, on a machine that should have everything."""
+    if os.environ.get("FAULTLINE_SKIP") == "no":
+        pytest.fail(reason)
+    pytest.skip(reason)
+
+
+@cache
+def against_namespaces() -> str:
+    """Return why this process cannot make hosts in namespaces, with users of their own; or ""."""
+    if os.geteuid() != 0 or own_namespaces.is_only_user():
+        return "needs root"
+    reason = placement.obstacle() or ("" if shutil.which("iptables") else "iptables is missing")
+    return reason and f"needs network namespaces: {reason}"
+
+
+def require_root() -> None:
+    """Skip unless root can make clusters of namespaces here."""
+    if reason := against_namespaces():
+        skip(reason)
+
+
+#: Marks for tests that run as an ordinary user too, but for this one.
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+needs_namespaces = pytest.mark.skipif(bool(against_namespaces()), reason=against_namespaces())
