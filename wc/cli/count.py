@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Any
-from unicodedata import normalize
 
 from wc.backends.redis.result_store import ResultStore
 from wc.cli.top import state
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView
+from wc.text.tokenizers import compose
 
 
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> dict[str, Any]:
@@ -21,7 +21,7 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> dict[str, 
     """
     status = store.status(spec.origins)
     # Counted words are composed, but a terminal may send accents behind their letters.
-    counted_as = {word: word if spec.rules == 1 else normalize("NFC", word) for word in words}
+    counted_as = {word: compose(word, spec.rules) for word in words}
     counts: dict[str, int | None] = dict.fromkeys(counted_as.values())
     if status.published == status.digest or not spec.has_deltas:
         extent, published = store.published_counts(list(counts))

@@ -47,7 +47,7 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
         table = _spare.pop()
     except IndexError:
         table = _table()
-    in_c = _IN_C.get(tokenizer_name.removesuffix("-2"))
+    in_c = _IN_C.get(tokenizer_name.partition("-")[0])
     if in_c:
         if errors != "strict":
             pieces = (text.encode() for text in decode_stream(pieces, errors))
@@ -62,8 +62,8 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
         for text in decode_stream(pieces, errors):
             table.count(stream.feed(text))
         table.count(stream.finish())
-    if tokenizer_name == "whitespace-2":
-        _compose(table)
+    if tokenizer_name.startswith("whitespace-"):
+        _compose(table, tokenizer_name)
     packed = table.pack()
     table.clear()
     if not _spare:
@@ -71,9 +71,9 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
     return packed
 
 
-def _compose(table: _kernel.Table) -> None:
-    """Replace the words of whitespace by those of whitespace-2."""
-    changed = changed_words(table.unusual())
+def _compose(table: _kernel.Table, name: str) -> None:
+    """Replace the words of whitespace by those of its later rules."""
+    changed = changed_words(table.unusual(), name)
     if changed:
         counts = {word: table.get(word) for word in changed}
         table.subtract(pack(counts))

@@ -21,10 +21,11 @@ KERNEL = "python"
 
 def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") -> bytes:
     """See wc.counts.kernel.Kernel."""
-    if tokenizer_name in ("whitespace", "whitespace-2"):
+    if tokenizers.tokenizer(tokenizer_name).name.startswith("whitespace"):
         separated = _count_whitespace(pieces, errors)
-        if tokenizer_name == "whitespace-2":
-            for word, parts in changed_words(b"\n".join(separated).decode()).items():
+        if tokenizer_name != "whitespace":
+            text = b"\n".join(separated).decode()
+            for word, parts in changed_words(text, tokenizer_name).items():
                 number = separated.pop(word.encode())
                 for part in parts:
                     separated[part.encode()] += number

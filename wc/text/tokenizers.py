@@ -5,14 +5,18 @@ letters     maximal runs of letters (`str.isalpha`), each lower-cased once it is
 tweets-csv  the words of a CSV file's `text` column (wc/text/tweets_csv.py)
 
 A delta follows from its split's bytes, also if hosts of two versions share a job. So a tokenizer
-never changes: a job stores the number of its rules (wc/jobs/spec.py), and those of number 2 are
-tokenizers of their own.
+never changes: a job stores the number of its rules (wc/jobs/spec.py), and those of later numbers
+are tokenizers of their own.
 
 whitespace-2  a byte order mark separates words, too, as it begins one of several joined files
 letters-2     accents and vowel signs that are characters of their own belong to the letter
 tweets-csv-2  the file may be saved in any form that its header shows (wc/text/csv_header.py)
 
 All of these compose letters and accents (Unicode's NFC): both ways to write an é are one word.
+
+Rules 1 and 2 follow the Unicode tables of the Python that runs them. whitespace-3, letters-3 and
+tweets-csv-3 are those of number 2 with Unicode 14.0 on every Python (wc/text/unicode_14.py): a
+later character is no letter and no accent.
 
 A word that is cut between pieces is kept as a list of fragments and joined once, so the time for a
 long word grows with its length, not with its square. No word may be longer than LONGEST_WORD
@@ -29,6 +33,7 @@ from unicodedata import category, normalize
 
 from wc.text.csv_header import find_plain_header
 from wc.text.tweets_csv import Tweets
+from wc.text.unicode_14 import later_character
 from wc.text.utf8_stream import decode_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
@@ -160,14 +165,30 @@ class _MarkedLetters(Whitespace[str]):
     def finish(self) -> list[str]:
         return self._finished(super().finish())
 
-    @staticmethod
-    def _finished(words: list[str]) -> list[str]:
+    _lower = staticmethod(str.lower)
+
+    def _finished(self, words: list[str]) -> list[str]:
         """Drop marks that no letter precedes, such as those of an emoji."""
         for index, word in enumerate(words):
             if not word[0].isalpha():
                 begin = (at for at, character in enumerate(word) if character.isalpha())
                 words[index] = word[next(begin, len(word)) :]
-        return [word.rstrip(JOINERS).lower() for word in words if word]
+        return [self._lower(word.rstrip(JOINERS)) for word in words if word]
+
+
+class _KnownLetters(_MarkedLetters):
+    """The letters and marks of Unicode 14.0 only."""
+
+    def feed(self, text: str) -> list[str]:
+        return super().feed(text if text.isascii() else later_character().sub(" ", text))
+
+    @staticmethod
+    def _lower(word: str, /) -> str:
+        """A sigma is final if it ends a longer word. `str.lower` would ask for the case of its
+        neighbours, which Unicode has changed for some."""
+        if "\u03a3" in word:
+            word = re.sub("(?<=.)\u03a3$", "\u03c2", word).replace("\u03a3", "\u03c3")
+        return word.lower()
 
 
 class _Kept(dict[int, int]):
@@ -192,11 +213,20 @@ class _Unmarked(Whitespace[str]):
         return super().feed(text.replace("\ufeff", " "))
 
 
+def compose(word: str, rules: int) -> str:
+    """Return a word in NFC, as the rules of that number count it."""
+    composed = word if rules == 1 else normalize("NFC", word)
+    if rules < 3 or composed == word:  # then each of its parts is in NFC, too
+        return composed
+    parts = enumerate(later_character().split(word))
+    return "".join(part if index % 2 else normalize("NFC", part) for index, part in parts)
+
+
 class _Composed:
     """The words of another tokenizer, in NFC."""
 
-    def __init__(self, words: WordStream) -> None:
-        self._words = words
+    def __init__(self, words: WordStream, rules: int = 2) -> None:
+        self._words, self._rules = words, rules
 
     def feed(self, text: str) -> list[str]:
         return self._composed(self._words.feed(text))
@@ -204,9 +234,8 @@ class _Composed:
     def finish(self) -> list[str]:
         return self._composed(self._words.finish())
 
-    @staticmethod
-    def _composed(words: list[str]) -> list[str]:
-        return [word if word.isascii() else normalize("NFC", word) for word in words]
+    def _composed(self, words: list[str]) -> list[str]:
+        return [word if word.isascii() else compose(word, self._rules) for word in words]
 
 
 TOKENIZERS = {
@@ -218,6 +247,9 @@ TOKENIZERS = {
         Tokenizer("whitespace-2", True, lambda: _Composed(_Unmarked())),
         Tokenizer("letters-2", True, lambda: _Composed(_MarkedLetters())),
         Tokenizer("tweets-csv-2", False, lambda: _Composed(Tweets())),
+        Tokenizer("whitespace-3", True, lambda: _Composed(_Unmarked(), 3)),
+        Tokenizer("letters-3", True, lambda: _Composed(_KnownLetters(), 3)),
+        Tokenizer("tweets-csv-3", False, lambda: _Composed(Tweets(), 3)),
     )
 }
 
@@ -225,7 +257,7 @@ TOKENIZERS = {
 def tokenizer(name: str) -> Tokenizer:
     """Return the tokenizer of that name. Raises ValueError, which lists the known ones."""
     if name not in TOKENIZERS:
-        offered = [known for known in TOKENIZERS if not known.endswith("-2")]
+        offered = [known for known in TOKENIZERS if not known[-1].isdigit()]
         raise ValueError(f"tokenizer {name!r}: one of {', '.join(offered)} expected")
     return TOKENIZERS[name]
 

@@ -76,7 +76,7 @@ def recount(
             counts.update(once if times == 1 else {w: times * n for w, n in once.items()})
         for path, batches in parts.items():
             words = tweets.count_records(path, batches, spec.errors, spec.rules)
-            counts.update(words if spec.rules == 1 else serial_count.composed(words))
+            counts.update(words if spec.rules == 1 else serial_count.composed(words, spec.rules))
     except (OSError, ValueError) as error:
         raise NotVerifiable("; ".join([str(error), *getattr(error, "__notes__", [])])) from None
     out.write_text(json.dumps(counts))

@@ -1,8 +1,9 @@
 r"""A plain, serial word count, which shares no code with the counting that it checks.
 
 `verify` recounts all inputs with it and compares every word. So it is written to be obviously
-correct rather than fast, and imports nothing of `wc` but its other half, wc/verify/tweets.py.
-Where possible it uses another method: lines instead of pieces, letters found within words.
+correct rather than fast, and imports nothing of `wc` but its other half, wc/verify/tweets.py,
+and Unicode's list of characters. Where possible it uses another method: lines instead of pieces,
+letters found within words.
 """
 
 import bz2
@@ -18,6 +19,7 @@ from itertools import groupby
 from typing import Any
 from unicodedata import category, normalize
 
+from wc.text.unicode_14 import later_character
 from wc.verify import tweets
 
 if sys.version_info >= (3, 14):
@@ -173,42 +175,60 @@ def _letters(lines: Iterable[str]) -> Counter[str]:
     return counts
 
 
-def _whitespace_2(lines: Iterable[str]) -> Counter[str]:
-    return composed(_whitespace(line.replace("\ufeff", " ") for line in lines))
+def _whitespace_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
+    return composed(_whitespace(line.replace("\ufeff", " ") for line in lines), rules)
 
 
-def _letters_2(lines: Iterable[str]) -> Counter[str]:
+def _letters_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
     counts: Counter[str] = Counter()
-    for word, number in _whitespace(lines).items():
+    for spaced, number in _whitespace(lines).items():
+        word = spaced if rules == 2 else " ".join(_known_and_later(spaced)[::2])
         # A character's kind: Letter, Mark, joiner (J), another.
         kinds = "".join("J" if c in "\u200c\u200d" else category(c)[0] for c in word)
         for run in re.finditer("L[LMJ]*(?<!J)", kinds):
-            counts[word[slice(*run.span())].lower()] += number
-    return composed(counts)
+            counts[_lower(word[slice(*run.span())], rules)] += number
+    return composed(counts, rules)
+
+
+def _lower(word: str, rules: int) -> str:
+    if rules == 2 or word.isascii():
+        return word.lower()
+    small = "".join(character.lower() for character in word)
+    return small[:-1] + "\u03c2" if word[1:].endswith("\u03a3") else small  # a final sigma
+
+
+def _known_and_later(word: str) -> list[str]:
+    """Cut a word into parts: in turn a run of characters of Unicode 14.0, and one that it lacks."""
+    return [word] if word.isascii() else later_character().split(word)
 
 
 def _tweets(lines: Iterable[str]) -> Counter[str]:
     return tweets.count(lines, rules=1)
 
 
-def _tweets_2(lines: Iterable[str]) -> Counter[str]:
-    return composed(tweets.count(lines))
+def _tweets_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
+    return composed(tweets.count(lines), rules)
 
 
-def composed(counts: Counter[str]) -> Counter[str]:
+def composed(counts: Counter[str], rules: int) -> Counter[str]:
     """Add up words that differ in how accents are written only: as letters or behind them."""
     sums: Counter[str] = Counter()
     for word, number in counts.items():
-        sums[normalize("NFC", word)] += number
+        parts = [word] if rules == 2 else _known_and_later(word)
+        parts[::2] = [normalize("NFC", part) for part in parts[::2]]
+        sums["".join(parts)] += number
     return sums
 
 
-_COUNTERS = {
+_COUNTERS: dict[str, Callable[[Iterable[str]], Counter[str]]] = {
     "whitespace": _whitespace,
     "letters": _letters,
     "tweets-csv": _tweets,
-    # Of jobs with the rules number 2 (wc/text/tokenizers.py).
+    # Of jobs with the rules number 2 and 3 (wc/text/tokenizers.py).
     "whitespace-2": _whitespace_2,
     "letters-2": _letters_2,
     "tweets-csv-2": _tweets_2,
+    "whitespace-3": partial(_whitespace_2, rules=3),
+    "letters-3": partial(_letters_2, rules=3),
+    "tweets-csv-3": partial(_tweets_2, rules=3),
 }

@@ -32,7 +32,7 @@ MANY_FILES = 100_000
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 #: Number of the rules by which new jobs find words (wc/text/tokenizers.py).
-WORD_RULES = 2
+WORD_RULES = 3
 
 MIB = 1 << 20
 #: Limits of an "auto" split, bytes; between them, every worker gets about SPLITS_PER_WORKER splits.

@@ -29,7 +29,9 @@ def outcome(kernel: ModuleType, data: bytes, size: int, tokenizer: str, errors: 
         return str(error)
 
 
-OF_TEXT = st.sampled_from(["whitespace", "letters", "whitespace-2", "letters-2"])
+OF_TEXT = st.sampled_from(
+    [name + rules for name in ("whitespace", "letters") for rules in ("", "-2", "-3")]
+)
 
 
 @given(given_.nasty_bytes, given_.sizes, OF_TEXT, ERRORS)

@@ -4,15 +4,18 @@ import csv
 import io
 import time
 import unicodedata
+import zlib
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from faultline.control.jobs.job_start import WORD_RULES
 from tests.wc.support import csv_truth
 from tests.wc.support import strategies as given_
 from wc.text.csv_header import BadRecord
 from wc.text.tokenizers import TOKENIZERS, tokenizer
+from wc.text.unicode_14 import later_character
 
 
 def words(name, text, size):
@@ -48,6 +51,9 @@ def test_names():
         "whitespace-2": True,
         "letters-2": True,
         "tweets-csv-2": False,
+        "whitespace-3": True,
+        "letters-3": True,
+        "tweets-csv-3": False,
     }
     with pytest.raises(
         ValueError, match="tokenizer 'words': one of whitespace, letters, tweets-csv e"
@@ -89,8 +95,31 @@ def test_letters_over_all_code_points():
     ],
 )
 def test_the_second_rules(text: str, letters: str, whitespace: str | None, size: int) -> None:
-    assert words("letters-2", text, size) == letters.split()
-    assert words("whitespace-2", text, size) == (whitespace or text).split()
+    for rules in (2, 3):
+        assert words(f"letters-{rules}", text, size) == letters.split()
+        assert words(f"whitespace-{rules}", text, size) == (whitespace or text).split()
+
+
+def test_new_jobs_find_the_same_words_with_every_python():
+    """Given letters and accents that Unicode has added or changed since 14.0. Expect the words of
+    Python 3.11, whichever runs this test."""
+    text = "\u738b\U00031350\u660e \u0c95\u0cf3\u0c95 \ua7cbA \u0295\u03a3 A\u03a3\U0001171eB"
+    assert words(f"letters-{WORD_RULES}", text, 2) == [
+        "\u738b", "\u660e", "\u0c95", "\u0c95", "a", "\u0295\u03c2", "a\u03c3\U0001171eb"
+    ]  # fmt: skip
+    unchanged = ["a\U00010efd\u0301", "\U000105d2\u0307"]
+    assert words(f"whitespace-{WORD_RULES}", " ".join(unchanged), 2) == unchanged
+
+
+def test_this_python_treats_the_characters_of_unicode_14_as_all_others_do():
+    """If this fails, Unicode has changed an old character: give it a rule in the tokenizers."""
+    known = later_character().sub(
+        "", "".join(map(chr, [*range(0x40000), *range(0xE0000, 0xE1000)]))
+    )
+    kinds = "".join(kind if kind in "LM" else " " for kind, _ in map(unicodedata.category, known))
+    text = " ".join(known)
+    traits = kinds, text.lower(), unicodedata.normalize("NFC", text), "".join(text.split())
+    assert zlib.crc32("".join(traits).encode(errors="surrogatepass")) == 804954606
 
 
 @pytest.mark.parametrize("name", TOKENIZERS)
