@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
@@ -10,6 +11,9 @@ from wc.inputs import beginning, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.jobs.manifest import InputFile
 from wc.text import tokenizers
+
+#: Maximum number of files that are examined at once; each takes a connection.
+CONNECTIONS = 64
 
 
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
@@ -25,25 +29,29 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
         else:
             with suppress(FileNotFoundError):
                 matches[name] = system.info(name)
-        infos = {path: info for path, info in sorted(matches.items()) if _is_file(system, info)}
-        filled = [path for path, info in infos.items() if info["size"]]
-        heads = dict(zip(filled, system.cat_ranges(filled, 0, beginning.BYTES), strict=True))
-    files, problems = [], []
-    for path, info in infos.items():
+
+    def examine(path: str) -> InputFile | str | None:
+        """Return a file, or its problem; None for a folder."""
         # fsspec's paths include a bucket, but not a server.
         server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
         url = path if storage.is_url(path) else f"{scheme}://{server}{path}"
-        head = heads.get(path, b"")
-        if isinstance(head, Exception):
-            problems.append(f"{url}: {head}")
-            continue
-        kind, reason = beginning.examine(url, head, tokenizer, errors)
+        size, version = storage.status_of(matches[path])
+        try:
+            with storage.translate_errors(url):
+                if not _is_file(system, matches[path]):
+                    return None
+                head = system.cat_file(path, start=0, end=beginning.BYTES) if size else b""
+            kind, reason = beginning.examine(url, head, tokenizer, errors)
+        except storage.StorageError as error:
+            return str(error)
         if reason:
-            problems.append(f"{url} {reason}")
-            continue
-        size, version = storage.status_of(info)
-        files.append(InputFile(url, size, version, kind, whole or kind in DECOMPRESSORS))
-    return files, problems
+            return f"{url} {reason}"
+        return InputFile(url, size, version, kind, whole or kind in DECOMPRESSORS)
+
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
+        found = list(pool.map(examine, sorted(matches)))
+    files = [file for file in found if isinstance(file, InputFile)]
+    return files, [problem for problem in found if isinstance(problem, str)]
 
 
 @contextmanager

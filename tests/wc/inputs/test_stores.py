@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -12,6 +14,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from moto.server import ThreadedMotoServer
 
+from tests.netns import CHECKOUT
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
@@ -41,7 +44,10 @@ def serve() -> Iterator[Callable[[Answer], str]]:
             def log_message(self, *_: object) -> None:
                 pass
 
-        servers.append(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        class Server(ThreadingHTTPServer):
+            request_queue_size = 1024
+
+        servers.append(Server(("127.0.0.1", 0), Handler))
         threading.Thread(target=servers[0].serve_forever, daemon=True).start()
         return f"127.0.0.1:{servers[0].server_port}"
 
@@ -78,6 +84,41 @@ def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch
             require_unchanged(file)
     finally:
         server.stop()
+
+
+FEW_FILES = """
+import resource
+from wc.inputs.expand_url import expand_url
+resource.setrlimit(resource.RLIMIT_NOFILE, (150, 150))
+files, problems = expand_url("s3://many/*.txt", "whitespace", "strict")
+print(len(files), *problems)
+"""
+
+
+def test_more_objects_than_a_process_may_open(serve: Callable[[Answer], str]) -> None:
+    """Given 300 objects, of which one is refused, and 150 descriptors. Expect all others to be
+    planned, and that one to be named."""
+    changed = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
+    rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(300))
+    listing = f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()
+
+    def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:
+        if query:
+            return 200, {}, listing
+        headers = {"ETag": '"e"', "Last-Modified": "Sat, 19 Dec 2026 02:00:00 GMT"}
+        return (
+            403 if path == "/many/7.txt" else 206,
+            headers | {"Content-Range": "bytes 0-2/3"},
+            b"one",
+        )
+
+    store = {"AWS_ENDPOINT_URL": f"http://{serve(answer)}", "AWS_ALLOW_HTTP": "true"}
+    store |= {"AWS_ACCESS_KEY_ID": "somebody", "AWS_SECRET_ACCESS_KEY": "of-nobodys-business"}
+    printed = subprocess.check_output(
+        [sys.executable, "-c", FEW_FILES], cwd=CHECKOUT, env=store, text=True, timeout=120
+    )
+    assert printed.startswith("299 s3://many/7.txt: ")
+    assert "403 Forbidden" in printed
 
 
 BLOBS = b"""<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs><Blob>
