@@ -25,6 +25,7 @@ from provision.connect.netns import NAMESPACES
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory
+from wc.core.links import without_secret
 
 _START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
 #: Runs a command in a process of its own, without a shell's search for the program.
@@ -116,7 +117,8 @@ class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCom
         if process.returncode not in codes:
             steps = re.compile(r"^changed .*\n", re.MULTILINE)  # of provision and destroy
             reason = steps.sub("", messages).strip()[-2000:] or f"exit code {process.returncode}"
-            typed = textwrap.shorten(" ".join(words), 500)  # it may name thousands of files
+            line = re.sub(r"https?://\S+", lambda link: without_secret(link[0]), " ".join(words))
+            typed = textwrap.shorten(line, 500)  # it may name thousands of files
             raise Error(f"{typed}: {reason}", process.returncode, answer)
         return answer
 

@@ -38,7 +38,7 @@ def _plan(cfg: Config, options: argparse.Namespace) -> Answer:
     gc.disable()  # with many files it takes most of the time, and frees nothing
     with plan_progress.writing(cfg.jobs) as progress:
         files = expand.expand_all(
-            options.input.split("\n"),
+            (json.load(sys.stdin) if options.input == "-" else options.input).split("\n"),
             options.tokenizer,
             options.errors,
             none_ok=options.none_ok,

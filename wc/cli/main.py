@@ -60,7 +60,11 @@ def parser() -> argparse.ArgumentParser:
         return sub
 
     plan = command("plan", "expand and check an input glob")
-    plan.add_argument("--input", required=True, help="globs, one per line")
+    plan.add_argument(
+        "--input",
+        required=True,
+        help="globs, one per line; - reads them from standard input, as JSON",
+    )
     for option, default in (("--tokenizer", "whitespace"), ("--errors", "strict")):
         plan.add_argument(option, default=default, help="as in the job (default: %(default)s)")
     plan.add_argument("--records", type=int, default=0, help="records per batch of a CSV file")

@@ -20,6 +20,7 @@ from wc.cli.count import count
 from wc.cli.job_list import job_list
 from wc.cli.top import top
 from wc.core.config import Config
+from wc.core.links import without_secret
 from wc.jobs import manifest_file, tombstones
 from wc.jobs.folder import JobFolder, folders
 from wc.jobs.manifest import ManifestError
@@ -182,7 +183,7 @@ def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
         return {"dropped": []}
     retracted = _own_replica(cfg).job(options.job).dot_sets(cfg.host).retracted
     dropped = manifest.counted(b"") - manifest.counted(retracted)
-    rows = [[file.path, file.offset, times] for file, times in dropped.items()]
+    rows = [[without_secret(file.path), file.offset, times] for file, times in dropped.items()]
     return {"dropped": sorted(rows)}
 
 

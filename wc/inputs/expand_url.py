@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from wc.core.links import is_link, without_secret
 from wc.inputs import beginning, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.jobs.manifest import InputFile
@@ -19,13 +20,17 @@ CONNECTIONS = 64
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
     """Return matching files, sorted by URL, and problems with others. Raises OSError."""
     whole = not tokenizers.tokenizer(tokenizer).splittable
-    system, name = storage.filesystem(pattern)
+    has_query = is_link(pattern) and "?" in pattern
+    is_glob = not has_query and any(sign in pattern for sign in "*?[")
+    system, name = storage.filesystem(pattern) if is_glob else storage.source(pattern)
     scheme, _, location = pattern.partition("://")
     with storage.translate_errors(pattern):
         matches: dict[str, Any] = {}
-        if any(sign in name for sign in "*?["):
+        if is_glob:
             with _every_folder(system):
                 matches = system.glob(name, detail=True)
+        elif is_link(pattern):
+            matches[name] = system.info(name)
         else:
             with suppress(FileNotFoundError):
                 matches[name] = system.info(name)
@@ -45,7 +50,7 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
         except storage.StorageError as error:
             return str(error)
         if reason:
-            return f"{url} {reason}"
+            return f"{without_secret(url)} {reason}"
         return InputFile(url, size, version, kind, whole or kind in DECOMPRESSORS)
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from wc.core.links import is_link, without_secret
+
 #: A wildcard within a name: a star, a question mark, or a set of characters.
 MAGIC = re.compile(r"\*|\?|\[!?\]?[^\]]*\]")
 #: Matches any number of folders that are not hidden.
@@ -16,7 +18,10 @@ FOLDERS = r"(?:[^./][^/]*/)*"
 
 def matcher(pattern: str) -> Callable[[str], bool]:
     """Return a function that returns True if ``pattern`` matches a path: literally, or as a glob
-    in which ``**`` crosses folders. As in the shell, only a dot matches a leading dot."""
+    in which ``**`` crosses folders. As in the shell, only a dot matches a leading dot. A link with
+    a query is no glob; it may be given as messages show it."""
+    if is_link(pattern) and "?" in pattern:
+        return lambda path: without_secret(path) == without_secret(pattern)
     *folders, last = pattern.split("/")
     regex = "".join(FOLDERS if part == "**" else name_regex(part) + "/" for part in folders)
     regex += FOLDERS + r"[^./][^/]*" if last == "**" else name_regex(last)

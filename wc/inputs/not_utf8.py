@@ -69,7 +69,7 @@ def conversion(path: str, kind: Compression, encoding: str) -> str:
     """Return the command that converts a file to UTF-8; ``kind`` is also its program's name."""
     todo = "convert it"
     if storage.is_url(path):
-        todo, path = "download and convert it", path.rpartition("/")[2]
+        todo, path = "download and convert it", path.partition("?")[0].rpartition("/")[2]
     name, iconv = shlex.quote(printable(path)), f"iconv -f {encoding} -t UTF-8"
     command = f"{kind} -dc {name} | {iconv}" if kind in DECOMPRESSORS else f"{iconv} {name}"
     return f"{todo}: {command} > {name}.utf-8, and replace it by that copy"

@@ -12,6 +12,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 
+from wc.core.printable import printable
 from wc.text.csv_header import BadRecord, Header, find_header
 from wc.text.tweets_csv import LONGEST_RECORD
 
@@ -23,7 +24,7 @@ def record_batches(path: str, records: int) -> Iterator[tuple[int, int]]:
     """Yield offset and length of each batch of ``records`` records; the last may have fewer.
     Raises OSError, and BadRecord for a file without a header."""
     if "://" in path:
-        raise BadRecord(f"{path}: a stream of tweets needs a file of the hosts")
+        raise BadRecord(f"{printable(path)}: a stream of tweets needs a file of the hosts")
     with open(path, "rb") as file:
         size = os.fstat(file.fileno()).st_size
         found, begin = _header(path, lambda at, length: os.pread(file.fileno(), length, at))

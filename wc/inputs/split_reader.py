@@ -54,8 +54,8 @@ class SplitReader(Iterator[bytes]):
         whole = split.compression in DECOMPRESSORS or not (splittable or records)
         if whole and (split.offset, split.length) != (0, split.size):
             raise ValueError(
-                f"{split.path}: split [{split.offset}, {split.offset + split.length}) of a file "
-                f"that must be read whole, [0, {split.size})"
+                f"{printable(split.path)}: split [{split.offset}, {split.offset + split.length}) "
+                f"of a file that must be read whole, [0, {split.size})"
             )
         self.start = 0
         """Offset in the file at which the stream begins; valid once a piece was read. In a

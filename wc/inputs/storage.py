@@ -15,14 +15,18 @@ import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, lru_cache
 from importlib import import_module
 from typing import Any, BinaryIO, NamedTuple, cast
+
+from wc.core.links import is_link, without_secret
 
 #: Fields that change with a file's content; stores have different ones. The first present counts.
 VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime", "created")
 #: Bytes per request to a store.
 BUFFER_BYTES = 4 << 20
+#: Options for web servers. obstore refuses http:// by default; a user who types it means it.
+WEB = {"client_options": {"allow_http": True}, "retry_config": {"max_retries": 3}}
 
 
 class Status(NamedTuple):
@@ -63,27 +67,57 @@ def filesystem(url: str) -> tuple[Any, str]:
     """Return fsspec's file system for a URL, and the file's name in it. Raises StorageError."""
     with translate_errors(url):
         _register()
-        options: dict[str, Any] = {}
-        if url.startswith(("http:", "https:")):
-            # obstore refuses http:// by default; a user who types it means it.
-            options = {"client_options": {"allow_http": True}, "retry_config": {"max_retries": 3}}
+        options = WEB if is_link(url) else {}
         return cast(tuple[Any, str], import_module("fsspec.core").url_to_fs(url, **options))
+
+
+def source(url: str) -> tuple[Any, str]:
+    """Return what `filesystem` does, for one file: to call `info` and `cat_file` with its name."""
+    return (_Web, url) if is_link(url) else filesystem(url)
+
+
+class _Web:
+    """Reads a link as it is typed: fsspec would drop its query, and escape each % again."""
+
+    @staticmethod
+    @lru_cache(4)  # each keeps a connection
+    def _client(url: str) -> Any:
+        return import_module("obstore.store").HTTPStore.from_url(url, **WEB)
+
+    @classmethod
+    def info(cls, url: str) -> dict[str, Any]:
+        # A signature for GET does not allow HEAD. The body is not read.
+        meta = cls._client(url).get("").meta if "?" in url else cls._client(url).head("")
+        return {**meta, "name": url, "type": "file"}
+
+    @classmethod
+    def cat_file(cls, url: str, start: int, end: int) -> bytes:
+        return bytes(cls._client(url).get_range("", start=start, end=end))
 
 
 @contextmanager
 def translate_errors(url: str) -> Iterator[None]:
     """Raise a store's errors as StorageError, as each client has its own exceptions."""
+    name = without_secret(url)
     try:
         yield
     except FileNotFoundError:
-        raise StorageError(f"{url}: there is no such file") from None
+        raise StorageError(f"{name}: there is no such file") from None
     except StorageError:
         raise
     except Exception as error:
         reason = " ".join(str(error).split("Debug source")[0].split())
         if "PROPFIND" in reason:  # obstore asked a web server if a missing file is a folder
             reason = "there is no such file"
-        raise StorageError(f"{url}: {reason or type(error).__name__}") from error
+        elif re.search("Range request not supported|non-partial response", reason):
+            reason = "the server sends no parts of a file (Range): download it, and count the copy"
+        elif name != url and (code := re.search(r"status code: (\d+[\w ]*)", reason)):
+            # The rest is the server's answer, which may repeat the signature.
+            reason = f"the server answers {code[1]}; is the link complete, and has it not expired?"
+        elif name != url:
+            reason = re.sub(r"\?\S+", "", reason)
+        # A traceback would show the cause, with the whole link.
+        raise StorageError(f"{name}: {reason or type(error).__name__}") from None
 
 
 def open_file(path: str) -> BinaryIO:
@@ -105,7 +139,7 @@ def status(path: str, file: BinaryIO | int | None = None) -> Status:
             file = file.fileno()
         local = os.stat(path if file is None else file)
         return Status(local.st_size, local.st_mtime_ns)
-    system, name = filesystem(path)
+    system, name = source(path)
     with translate_errors(path):
         getattr(system, "dircache", {}).clear()
         return status_of(system.info(name))
@@ -125,7 +159,7 @@ class _Object(io.RawIOBase):
 
     def __init__(self, url: str, size: int) -> None:
         self._url, self._size, self._position = url, size, 0
-        self._system, self._name = filesystem(url)
+        self._system, self._name = source(url)
 
     def readable(self) -> bool:
         return True

@@ -115,6 +115,7 @@ class JobFolder:
                 "choose another --name"
             )
         self.path.mkdir(parents=True, exist_ok=True)
+        self.path.chmod(0o700)  # an input may be a signed link
         atomic_file.sync_folder(self.path.parent)
         with self._locked():
             if self.spec() is not None:

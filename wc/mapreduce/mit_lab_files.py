@@ -12,6 +12,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from wc.core.links import without_secret
 from wc.jobs.splits import FileSplit
 from wc.mapreduce import runs
 from wc.mapreduce.encoding import decode
@@ -45,7 +46,8 @@ def write_results(job: Job, folder: Path) -> None:
 
 
 def _prefix(job: Job) -> str:
-    names = {Path(split.path).name for split in job.splits.values() if isinstance(split, FileSplit)}
+    paths = (split.path for split in job.splits.values() if isinstance(split, FileSplit))
+    names = {Path(without_secret(path)).name for path in paths}
     return f"mrtmp.{names.pop() if len(names) == 1 else Path(job.app_path).stem}"
 
 

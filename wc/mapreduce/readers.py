@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from io import BytesIO
 from typing import Any, BinaryIO
 
+from wc.core.links import without_secret
 from wc.core.printable import printable
 from wc.inputs import encodings
 from wc.inputs.decompress import DECOMPRESSORS
@@ -28,6 +29,10 @@ from wc.jobs.splits import FileSplit, SharedSplit, Split
 BLOCK_BYTES = 64 << 10
 #: A key and a text.
 Record = tuple[Any, str]
+
+
+class _NotUtf8(Exception):
+    """Its argument is the offset of an invalid byte."""
 
 
 def records(
@@ -52,7 +57,11 @@ def records(
         elif split.compression == "mark":
             begin = file.seek(len(encodings.MARK))
             end = max(end, begin + 1)  # the first line begins in the first split, however short
-        yield from READERS[reader](file, split.path, begin, end)
+        name = without_secret(split.path)  # keys may get into the output
+        try:
+            yield from READERS[reader](file, name, begin, end)
+        except _NotUtf8 as error:
+            raise BadInput(f"{printable(name)} {explain(split.path, error.args[0])}") from None
 
 
 def place(key: Any, reader: str) -> str:
@@ -71,7 +80,7 @@ def _lines(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Recor
             try:
                 text = line.decode()
             except UnicodeDecodeError:
-                text = _text(line, path, position)  # raises BadInput
+                text = _text(line, position)  # raises _NotUtf8
             if not is_clean:
                 text = _clean(text)
             yield (path, position), text[:-1] if text[-1:] == "\n" else text
@@ -84,13 +93,13 @@ def _numbered_lines(file: BinaryIO, path: str, position: int, end: int) -> Itera
 
 
 def _file(file: BinaryIO, path: str, position: int, _: int) -> Iterator[Record]:
-    yield path, _clean(_text(_whole_lines(file, position, -1), path, position))
+    yield path, _clean(_text(_whole_lines(file, position, -1), position))
 
 
 def _chunk(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
     size = -1 if end == sys.maxsize else max(0, end - position)
     if text := _whole_lines(file, position, size):
-        yield (path, position), _clean(_text(text, path, position))
+        yield (path, position), _clean(_text(text, position))
 
 
 def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
@@ -107,11 +116,11 @@ def _clean(text: str) -> str:
     return text.replace("\r\n", "\n").replace("\ufeff", "")
 
 
-def _text(raw: bytes, path: str, position: int) -> str:
+def _text(raw: bytes, position: int) -> str:
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
-        raise BadInput(f"{printable(path)} {explain(path, position + error.start)}") from None
+        raise _NotUtf8(position + error.start) from None
 
 
 READERS: dict[str, Callable[[BinaryIO, str, int, int], Iterator[Record]]] = {

@@ -10,6 +10,7 @@ from typing import Any
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
+from wc.core.links import without_secrets
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
@@ -89,7 +90,7 @@ def repair_jobs(
                 break
         disputed += (f"{spec.name} {dot}" for dot in report.disputed)
         disputed_bases += (
-            {"job": spec.name, "origin": origin, "input": spec.input}
+            {"job": spec.name, "origin": origin, "input": without_secrets(spec.input)}
             for origin in report.disputed_bases
         )
         totals["compared"] += compared

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from wc.backends.api import Claim
+from wc.core.links import without_secret
 from wc.core.printable import printable
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
@@ -110,7 +111,7 @@ def count_split(
         return Failure(
             {
                 "error": reason + ("" if spec.tasks else _affected_files(split)),
-                "path": path,
+                "path": without_secret(path),
                 "offset": 0 if isinstance(split, SharedSplit) else split.offset,
                 "length": split.length,
                 "worker": worker,

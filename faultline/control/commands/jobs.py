@@ -64,7 +64,8 @@ def start_job(
     is_bare = not typed["inputs"] and typed["name"] is None and not (replace or typed["update"])
     if is_bare and inventory.job.input:
         typed["inputs"] = [inventory.job.input]
-        print_text(f"counting {inventory.job.input}, the [job] input of {inventory.path}", out)
+        named = input_patterns.format_globs(inventory.job.input)
+        print_text(f"counting {named}, the [job] input of {inventory.path}", out)
         print_text("other files: fab start-job --input '/path/*.txt'", out)
     elif is_bare and not any(typed[option] for option in ("split_size", "local", "commit")):
         typed["name"] = "sample"

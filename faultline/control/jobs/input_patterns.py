@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator, Sequence
 
 from provision.exit_codes import UsageError
+from wc.core import links
 
 #: The innermost `{a,b}`, as in shells; `[{]` is a literal brace.
 BRACES = re.compile(r"(?<!\[)\{([^{}]*,[^{}]*)\}")
@@ -43,9 +44,14 @@ def joined(typed: Sequence[str]) -> str:
     return globs
 
 
+def without_secrets(patterns: str) -> str:
+    """Return the globs of a specification without the queries of links, which may be signatures."""
+    return links.without_secrets(patterns)
+
+
 def format_globs(patterns: str) -> str:
-    """Return the globs of a specification, separated by spaces."""
-    return " ".join(patterns.split("\n"))
+    """Return the globs of a specification for a message, separated by spaces."""
+    return without_secrets(patterns).replace("\n", " ")
 
 
 def _alternatives(pattern: str) -> Iterator[str]:

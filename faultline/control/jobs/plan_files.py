@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import gc
+import json
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.deal_files import Row
+from faultline.control.jobs.input_patterns import without_secrets
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 
@@ -37,13 +39,15 @@ def plan(
     takes long. Raises HostError.
     """
     origins = cluster.inventory.origins
-    words = ["plan", "--input", pattern, "--tokenizer", tokenizer]
+    # Every user of a host sees command lines.
+    stdin = json.dumps(pattern) if without_secrets(pattern) != pattern else None
+    words = ["plan", "--input", "-" if stdin else pattern, "--tokenizer", tokenizer]
     words += ["--errors", errors] if errors != "strict" else []
     words += ["--none-ok"] if none_ok or not shared else []
     words += ["--records", str(records)] if records else []
 
     def ask(host: Host) -> Answer:
-        return cluster.ask(host, *words, timeout=PLAN_SECONDS)
+        return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
 
     gc.disable()  # for a million files it takes longer than reading them, and frees nothing
     try:

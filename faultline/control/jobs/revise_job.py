@@ -17,7 +17,7 @@ from faultline.control.cluster import Answer, Cluster
 from faultline.control.deal_files import SIZE, Row, assign_files, files_per_split
 from faultline.control.formats import plural
 from faultline.control.jobs import commit_variants
-from faultline.control.jobs.input_patterns import format_globs
+from faultline.control.jobs.input_patterns import format_globs, without_secrets
 from faultline.control.jobs.job_start import JobError, Request, all_origins, require
 from faultline.control.jobs.plan_files import plan
 from provision.connect.hosts import results_or_raise
@@ -52,7 +52,7 @@ def retract(cluster: Cluster, name: str, pattern: str) -> tuple[Answer, Revision
     """Retract the counts of the files that match. Raises JobError, HostError."""
     spec = require(cluster, name)
     _require_revisable(spec)
-    counted = _files(cluster, spec, "--input", pattern)
+    counted = _files(cluster, spec, "--input", without_secrets(pattern))
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
     if not any(retracted.values()):
         raise JobError(f"job {spec['name']} counts no file that matches {format_globs(pattern)}")
@@ -281,5 +281,6 @@ def _require_counts(cluster: Cluster, spec: Answer, retracts: dict[str, list[int
 
 def _recount_command(spec: Answer) -> str:
     """The command that counts a job's files anew."""
-    inputs = " ".join(f"--input {quote(glob)}" for glob in spec["input"].split("\n"))
+    globs = without_secrets(spec["input"]).split("\n")
+    inputs = " ".join(f"--input {quote(glob)}" for glob in globs)
     return f"fab start-job --replace --name {spec['name']} {inputs}"

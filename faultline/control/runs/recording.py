@@ -18,6 +18,7 @@ from pathlib import Path
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.jobs import job_progress, job_results
+from faultline.control.jobs.input_patterns import without_secrets
 from faultline.control.runs import recorded
 from faultline.control.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
 from faultline.control.runs.recorded import RunData
@@ -87,7 +88,7 @@ def record(
         "ended": ended,
         "inputs": inputs or figures.get("splits", 0),
         "figures": figures,
-        "options": spec,
+        "options": spec | {"input": without_secrets(spec["input"])},
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
         "missing": data.missing,

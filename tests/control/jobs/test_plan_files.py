@@ -30,7 +30,7 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
         def on_all(self, ask: Any, hosts: Any) -> dict[str, Any]:
             return {"h1": ask("h1"), "h2": HostError("h2", "invalid choice: planning")}
 
-        def ask(self, host: str, command: str, *words: str, timeout: float = 0) -> Any:
+        def ask(self, host: str, command: str, *words: str, **_: object) -> Any:
             if command == "planning":
                 return {"files": next(seen)}
             assert enough.wait(60)

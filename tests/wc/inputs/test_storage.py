@@ -7,17 +7,20 @@ import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from traceback import format_exception
 
 import fsspec
 import pytest
 
 from tests.netns import CHECKOUT
-from wc.inputs import storage
+from wc.inputs import globs, storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import InputChanged, SplitReader
 from wc.jobs.manifest import Manifest
+from wc.mapreduce.readers import records
 
 TEXT = b"one two three\n" * 10
+SIGNED = "/a%20b.txt?v=[1]&sig=top/secret%2B*"
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -29,7 +32,10 @@ class Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
     def do_GET(self) -> None:
-        if self.path != "/a.txt":
+        if "?" in self.path and (self.path, self.command) != (SIGNED, "GET"):
+            self.send_error(403, explain=self.path)
+            return
+        if self.path not in ("/a.txt", SIGNED):
             self.send_error(404)
             return
         begin, end = 0, len(TEXT)
@@ -72,6 +78,21 @@ def test_a_file_of_a_web_server(url: str, monkeypatch: pytest.MonkeyPatch) -> No
         next(SplitReader(splits[0], True))  # type: ignore[arg-type]
     with pytest.raises(storage.StorageError, match=r"b\.txt: there is no such file"):
         expand(url.replace("a.txt", "b.txt"), "whitespace")
+
+
+def test_a_signed_link(url: str) -> None:
+    """Given a link that allows GET alone, with signs of globs in its query. Expect it to be read,
+    and its signature in no key, name of a split or traceback."""
+    link = url.replace("/a.txt", SIGNED)
+    [(_, split)] = Manifest(1000, expand(link, "whitespace")).splits(1, 1)
+    assert b"".join(SplitReader(split, True)) == TEXT  # type: ignore[arg-type]
+    [(key, text)] = records(split, "file")
+    assert text == TEXT.decode()
+    assert globs.matcher(key)(link)
+    assert not globs.matcher(key)(f"{link}2")
+    with pytest.raises(storage.StorageError, match=r"403 Forbidden; .* expired") as caught:
+        expand(f"{link}2", "whitespace")
+    assert "secret" not in "".join([key, split.describe(), *format_exception(caught.value)])
 
 
 #: The thread that hands over what was read is still in Python when the program has it, and ends.
