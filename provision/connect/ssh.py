@@ -41,11 +41,26 @@ OPTIONS = {
     "ForwardX11": "no",
     "RequestTTY": "no",
     "RemoteCommand": "none",
+    "PermitLocalCommand": "no",
+    "ControlPersist": "no",  # else the connection, and its commands, would outlive this process
+    "IgnoreUnknown": "*",  # older versions lack the next four; `target` finds mistakes
+    "ForkAfterAuthentication": "no",
+    "SessionType": "default",
+    "StdinNull": "no",
+    "ChannelTimeout": "none",
     "LogLevel": "DEBUG1",  # shows the fingerprint of an unknown key
 }
 #: The number of log lines that are kept, and the beginnings of lines that messages leave out.
 LOG_LINES = 200
 NOISE = ("debug", "OpenSSH_", "@")
+
+# FIRST is the command of the open connection. It prints the system's name if that cannot be a host,
+# as GUARD needs bash, and the hosts' wheels need glibc. Then it returns its input.
+UNFIT = "faultline-unfit"
+FIRST = (
+    "if command -v bash >/dev/null; then case $(ldd --version 2>&1) in *musl*) false;; esac;"
+    f" else false; fi || echo {UNFIT} $(grep ^PRETTY_NAME= /etc/os-release); exec cat"
+)
 
 # GUARD is the command that ssh runs on the host. Any login shell must accept it, so it is one line,
 # without a single quote or an exclamation mark (tcsh). It leads a session of its own.
@@ -103,6 +118,13 @@ class SshConnector(Connector):
                     reason = self._explain(connection.log())
                     self.close()
                     raise ConnectionFailed(f"{self._where()}: {reason}")
+                if connection.unfit_system:
+                    self.close()
+                    raise ConnectionFailed(
+                        f"{self._where()}: {connection.unfit_system} lacks bash or glibc, which a"
+                        " host needs: install bash, or in place of a system with musl, such as"
+                        " Alpine, use one such as Debian"
+                    )
         self._require_not_ended()
         command = f"setsid -w bash -c {shlex.quote(GUARD)}"
         if self._target().user != "root":
@@ -228,7 +250,7 @@ class SshConnector(Connector):
 class _Connection:
     """An `ssh` process in the background; other `ssh` processes send their commands through it.
 
-    It runs `cat` on the host, which ends when this process ends, for whatever reason. Ctrl-C does
+    It runs FIRST on the host, which ends when this process ends, for whatever reason. Ctrl-C does
     not reach it.
     """
 
@@ -241,8 +263,9 @@ class _Connection:
         socket = f"-oControlPath={folder}/socket"
         settings = OPTIONS | {"UserKnownHostsFile": files, "ControlMaster": "yes"}
         words = [*options(host), *(f"-o{key}={value}" for key, value in settings.items()), socket]
+        first = f"sh -c {shlex.quote(FIRST)}"
         self._process = subprocess.Popen(
-            ["ssh", "-F", folder / "config", *words, "--", host.ssh_address, "cat"],
+            ["ssh", "-F", folder / "config", *words, "--", host.ssh_address, first],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -253,6 +276,8 @@ class _Connection:
         self._reader.start()
         #: The beginning of such a command. It fails if the connection is gone: it opens no new one.
         self.through = ["ssh", "-F", "/dev/null", socket, "-oProxyCommand=false", "host"]
+        #: The name of the host's system, if `opened` has found that it cannot be a host.
+        self.unfit_system = ""
 
     def opened(self) -> bool:
         """Wait until the connection takes commands; return False if it has ended instead."""
@@ -262,7 +287,13 @@ class _Connection:
         with suppress(OSError):
             self._process.stdin.write(mark + b"\n")
             self._process.stdin.flush()
-        return any(line.rstrip().endswith(mark) for line in self._process.stdout)
+        for line in self._process.stdout:
+            if line.rstrip().endswith(mark):
+                return True
+            _, unfit, name = line.decode("utf-8", "replace").partition(UNFIT)
+            if unfit:
+                self.unfit_system = name.partition("=")[2].strip('"\r\n') or "its system"
+        return False
 
     def _read(self) -> None:
         assert self._process.stderr  # noqa: S101 - narrows the type

@@ -58,8 +58,10 @@ class Target:
 def target(host: Host) -> Target:
     """Resolve a host's SSH settings. Raises ValueError, with OpenSSH's message, for invalid
     ones."""
+    # With ForkAfterAuthentication ssh demands a command, though it runs none here.
+    words = [*options(host), "-oRemoteCommand=none", "--", host.ssh_address, "true"]
     done = subprocess.run(
-        ["ssh", "-G", "-F", "/dev/stdin", *options(host), "--", host.ssh_address],
+        ["ssh", "-G", "-F", "/dev/stdin", *words],
         input=config(),
         capture_output=True,
         text=True,

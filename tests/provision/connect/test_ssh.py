@@ -102,6 +102,26 @@ def test_direct_connections_name_keyscan(over_ssh: TestCluster, tmp_path: Path) 
         direct.connector("h1").run("true")
 
 
+@pytest.mark.parametrize("programs", [("sh", "cat"), ("sh", "cat", "bash")])
+def test_a_host_like_alpine_is_refused(
+    over_ssh: TestCluster, tmp_path: Path, programs: tuple[str, ...]
+) -> None:
+    """Given a login that finds no bash, or bash and musl. Expect a refusal that names both."""
+    for name in programs:
+        (tmp_path / name).symlink_to(f"/bin/{name}")
+    if "bash" in programs:
+        (tmp_path / "ldd").write_text("#!/bin/sh\necho 'musl libc (x86_64)' >&2; exit 1\n")
+        (tmp_path / "ldd").chmod(0o755)
+    keys = over_ssh.path.with_name("login.pub")
+    original = keys.read_text()
+    keys.write_text(f'command="PATH={tmp_path}; eval $SSH_ORIGINAL_COMMAND" {original}')
+    try:
+        with pytest.raises(ConnectionFailed, match=r"lacks bash or glibc.* Alpine"):
+            over_ssh.connector("h1").run("true")
+    finally:
+        keys.write_text(original)
+
+
 def test_run_stream_put_get(over_ssh: TestCluster, tmp_path: Path) -> None:
     with over_ssh.connector("h1") as connector:
         result = connector.run("echo out; echo err >&2; exit 3", check=False)

@@ -14,7 +14,7 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
 from provision.connect.ssh_config import Target, target
 from provision.inventory.model import Host
-from tests.netns import TestCluster
+from tests.netns import TestCluster, poll
 
 pytestmark = pytest.mark.xdist_group("ssh")
 CONFIG = "Include parts/*\n"
@@ -107,3 +107,25 @@ def test_a_key_with_a_passphrase_is_used_from_the_agent(
                 assert locked.run("id -un").stdout == "root\n"
         finally:
             agent.terminate()
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize(
+    "settings",
+    [
+        "ControlMaster auto\nControlPersist 60",
+        "IgnoreUnknown *\nForkAfterAuthentication yes\nSessionType none\nStdinNull yes",
+    ],
+    ids=["persist", "tunnel"],
+)
+def test_settings_that_are_meant_for_other_connections(
+    over_ssh: TestCluster, home: Path, settings: str
+) -> None:
+    """Given such settings for all hosts. Expect a command to run, and to end with its connector."""
+    (home / ".ssh/config").write_text(f"{settings}\n")
+    with over_ssh.connector("h1") as connector:
+        lines = connector.stream("echo $$; exec sleep 600")
+        process = Path(f"/proc/{next(lines)}/cwd")
+        assert process.exists()
+    poll(lambda: not process.exists())
+    lines.close()
