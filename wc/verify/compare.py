@@ -61,8 +61,9 @@ def recount(
         try:
             status = storage.status(file.path)
         except OSError as error:
-            reason = error.strerror or error
-            raise NotVerifiable(f"{printable(file.path)}: {reason}; {_update(spec)}") from None
+            # A store's error names the file itself.
+            reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
+            raise NotVerifiable(f"{reason}; {_update(spec)}") from None
         if status != (file.size, file.mtime_ns):
             raise NotVerifiable(
                 f"{printable(file.path)} changed since it was counted; {_update(spec)}"
