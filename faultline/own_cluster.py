@@ -24,7 +24,7 @@ def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 
     """Write the inventory of a cluster on this machine, with these tables in addition."""
     rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
     cluster = {"name": name}
-    path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}))
+    path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}), "utf-8")
 
 
 def enter_place_of_hosts() -> None:

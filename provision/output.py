@@ -8,6 +8,7 @@ to a host breaks off, and leave running what the command had started on hosts.
 from __future__ import annotations
 
 import atexit
+import codecs
 import io
 import json
 import os
@@ -118,18 +119,29 @@ class _Stdout(io.FileIO):
             raise SystemExit(BROKEN_PIPE) from None
 
 
+def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
+    """Escape a character that the locale lacks; an undecoded byte of a file name stays itself."""
+    assert isinstance(error, UnicodeEncodeError)  # noqa: S101 - narrows the type
+    character = error.object[error.start]
+    is_byte = "\udc80" <= character <= "\udcff"
+    errors = "surrogateescape" if is_byte else "backslashreplace"
+    return character.encode("ascii", errors), error.start + 1
+
+
 def exit_on_broken_pipe() -> None:
-    """End the program with BROKEN_PIPE when it writes to a closed standard output."""
+    """End the program with BROKEN_PIPE when it writes to a closed standard output. Characters that
+    its encoding lacks are escaped."""
     old = sys.stdout
     if not isinstance(old, io.TextIOWrapper):  # standard output is closed (`>&-`)
         return
     old.flush()
+    codecs.register_error("faultline", _escape)
     raw = _Stdout(old.fileno(), "w", closefd=False)
     unbuffered = old.write_through  # python -u
     sys.stdout = io.TextIOWrapper(
         raw if unbuffered else io.BufferedWriter(raw),
         encoding=old.encoding,
-        errors=old.errors,
+        errors="faultline",
         line_buffering=old.line_buffering,
         write_through=unbuffered,
     )

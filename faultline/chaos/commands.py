@@ -164,7 +164,7 @@ def _file(run_folders: RunFolders, name: str, file: str) -> str:
     run = run_folders.find(name)
     try:
         with run_folders.as_owner():
-            return (run.path / file).read_text()
+            return (run.path / file).read_text("utf-8")
     except RunError:
         raise RunError(f"{run.name} is no run of fab chaos: it has no {file}") from None
 

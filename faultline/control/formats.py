@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -57,7 +58,10 @@ def short_digest(digest: str) -> str:
 def printable(word: str) -> str:
     """Return a word for a terminal: a long one is shortened, control characters are escaped."""
     text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
-    return text if text.isprintable() else repr(text)[1:-1]
+    text = text if text.isprintable() else repr(text)[1:-1]
+    # Standard output would escape what the locale lacks, too, but after columns are aligned.
+    encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
+    return text.encode(encoding, "backslashreplace").decode(encoding)
 
 
 def columns(rows: Sequence[Sequence[str]], sides: str) -> list[str]:

@@ -108,7 +108,7 @@ class Bed:
         if settings == self._provisioned:
             return
         tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
-        accepted = self.inventory.read_text() if self._provisioned else ""
+        accepted = self.inventory.read_text("utf-8") if self._provisioned else ""
         write_inventory(self.inventory, self.name, tables, hosts)
         was_slow = (self._provisioned or {}).get("slow", False)
         self._provisioned = {"slow": was_slow}  # incomplete, should this be interrupted
@@ -118,7 +118,7 @@ class Bed:
             self.fab("provision")
         except CommandError:
             if accepted:  # `destroy` needs an inventory that is accepted
-                self.inventory.write_text(accepted)
+                self.inventory.write_text(accepted, "utf-8")
             raise
         if slow:
             limit = ("--cpu", str(SLOW), "--for", "24h", "--unmeasured")

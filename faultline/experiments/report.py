@@ -36,9 +36,9 @@ def write(folder: Path, results: Sequence[Result]) -> None:
     """Write report.html, report.md, and the pictures of each experiment."""
     for result in results:
         plots.draw(result, folder)
-    (folder / "report.md").write_text("\n".join(markdown(results)))
+    (folder / "report.md").write_text("\n".join(markdown(results)), "utf-8")
     body = "\n".join(_html(folder, results))
-    (folder / "report.html").write_text(PAGE.format(title=TITLE, body=body))
+    (folder / "report.html").write_text(PAGE.format(title=TITLE, body=body), "utf-8")
 
 
 def markdown(results: Sequence[Result]) -> Iterator[str]:

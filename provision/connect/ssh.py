@@ -257,8 +257,8 @@ class _Connection:
     def __init__(self, host: Host, known_hosts: Path) -> None:
         self._folder = tempfile.TemporaryDirectory(prefix="faultline-ssh-")
         folder = Path(self._folder.name)
-        (folder / "config").write_text(config())
-        (folder / "revoked").write_text(revoked_keys(known_hosts))
+        (folder / "config").write_bytes(os.fsencode(config()))
+        (folder / "revoked").write_text(revoked_keys(known_hosts), "utf-8")
         files = f'"{known_hosts}" "{folder}/revoked"'
         socket = f"-oControlPath={folder}/socket"
         settings = OPTIONS | {"UserKnownHostsFile": files, "ControlMaster": "yes"}
@@ -347,7 +347,7 @@ def _send(pipe: int, content: bytes) -> None:
 
 def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> bytes:
     """Return the standard input of GUARD."""
-    encoded = script.encode()
+    encoded = script.encode(errors="surrogateescape")
     header = f"{mark} {len(encoded)} {len(content)} {timeout or 0}\n"
     return header.encode() + encoded + b"\n" + content + b"\n"
 

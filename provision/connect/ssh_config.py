@@ -40,7 +40,7 @@ def revoked_keys(known_hosts: Path) -> str:
         line.split(maxsplit=2)
         for path in (known_hosts, *GLOBAL_KNOWN_HOSTS)
         if path.is_file()
-        for line in path.read_text(errors="replace").splitlines()
+        for line in path.read_text("utf-8", errors="replace").splitlines()
     ]
     return "".join(f"@revoked * {words[2]}\n" for words in lines if words[0:1] == ["@revoked"])
 
@@ -65,6 +65,7 @@ def target(host: Host) -> Target:
         input=config(),
         capture_output=True,
         text=True,
+        errors="surrogateescape",
         check=False,
         timeout=SECONDS,
     )

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import pty
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from provision.output import folded, print_text
+from tests.netns import CHECKOUT
 
 LINE = (
     "valid: books: 28,856 distinct words (789,634 in all), recounted serially, are the same on h1, "
@@ -51,3 +54,22 @@ def test_a_terminal_gets_no_control_characters() -> None:
         line = os.read(terminal, 4096)
     os.close(terminal)
     assert line == b"\\x1b[2Jname\\x9b\r\n"
+
+
+WORDS = """
+from faultline.control.word_table import print_words
+from provision.output import exit_on_broken_pipe, print_text
+exit_on_broken_pipe()
+print_words([("caf\\xe9\\u738b", 2)])
+print_text("/in/\\udcff\\u738b")
+"""
+
+
+@pytest.mark.parametrize(("encoding", "word"), [("ascii", rb"caf\xe9"), ("latin-1", b"caf\xe9")])
+def test_what_the_locale_lacks_is_escaped(encoding: str, word: bytes) -> None:
+    """Given a table of words, and a file name that is not UTF-8. Expect the name's own bytes."""
+    printed = subprocess.check_output(
+        [sys.executable, "-c", WORDS], cwd=CHECKOUT, env={"PYTHONIOENCODING": encoding}, timeout=60
+    )
+    assert word + rb"\u738b" in printed
+    assert printed.endswith(b"/in/\xff\\u738b\n")

@@ -25,7 +25,7 @@ def write_between(job: Job, folder: Path) -> None:
     """Write the map tasks' texts and pairs. Raises OSError."""
     for name, split in job.splits.items():
         path = folder / f"{_prefix(job)}-{name}"
-        path.write_text("".join(text for _, text in records(split, "chunk")))
+        path.write_text("".join(text for _, text in records(split, "chunk")), "utf-8")
         for number in range(job.reduces):
             with path.with_name(f"{path.name}-{number}").open("w") as file:
                 for block in runs.read(job.folder / name, number):
@@ -42,7 +42,7 @@ def write_results(job: Job, folder: Path) -> None:
         (folder / f"{_prefix(job)}-res-{number}").write_text(text)
         rows += pairs
     text = "".join(f"{key}: {value}\n" for key, value in sorted(rows))
-    (folder / _prefix(job)).write_text(text)
+    (folder / _prefix(job)).write_text(text, "utf-8")
 
 
 def _prefix(job: Job) -> str:

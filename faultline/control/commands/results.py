@@ -135,10 +135,10 @@ def count(
     requested = [*(words or "").split(), *(word or ())]
     if not requested:
         raise UsageError("--words is missing: name the words, --words 'the of'")
-    for item in requested:
-        try:
-            item.encode()
-        except UnicodeEncodeError:
+    for index, item in enumerate(requested):
+        try:  # in an ASCII locale Python leaves other bytes undecoded
+            requested[index] = item.encode(errors="surrogateescape").decode()
+        except UnicodeError:
             raise UsageError(f"--words {item!r}: not UTF-8, as every counted word is") from None
     with Cluster(inventory) as cluster:
         name, state = _state(cluster, job or "")
