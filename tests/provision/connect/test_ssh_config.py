@@ -123,7 +123,10 @@ def test_settings_that_are_meant_for_other_connections(
 ) -> None:
     """Given such settings for all hosts. Expect a command to run, and to end with its connector."""
     (home / ".ssh/config").write_text(f"{settings}\n")
-    with over_ssh.connector("h1") as connector:
+    host = over_ssh.inventory.host("h1")
+    # The proxy must not end with ssh's process group: a direct connection would not either.
+    host = replace(host, proxy_command=f"setsid {host.proxy_command}")
+    with SshConnector(host, over_ssh.inventory.cluster.known_hosts) as connector:
         lines = connector.stream("echo $$; exec sleep 600")
         process = Path(f"/proc/{next(lines)}/cwd")
         assert process.exists()

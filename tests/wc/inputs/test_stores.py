@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -14,7 +12,6 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from moto.server import ThreadedMotoServer
 
-from tests.netns import CHECKOUT
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
@@ -29,6 +26,8 @@ def serve() -> Iterator[Callable[[Answer], str]]:
 
     def start(answer: Answer) -> str:
         class Handler(BaseHTTPRequestHandler):
+            protocol_version = "HTTP/1.1"  # connections stay open
+
             def do_GET(self) -> None:
                 url = urlsplit(self.path)
                 status, headers, body = answer(url.path, parse_qs(url.query))
@@ -86,39 +85,34 @@ def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch
         server.stop()
 
 
-FEW_FILES = """
-import resource
-from wc.inputs.expand_url import expand_url
-resource.setrlimit(resource.RLIMIT_NOFILE, (150, 150))
-files, problems = expand_url("s3://many/*.txt", "whitespace", "strict")
-print(len(files), *problems)
-"""
-
-
-def test_more_objects_than_a_process_may_open(serve: Callable[[Answer], str]) -> None:
-    """Given 300 objects, of which one is refused, and 150 descriptors. Expect all others to be
-    planned, and that one to be named."""
+def test_many_objects_take_few_connections(
+    serve: Callable[[Answer], str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Given 500 objects. Expect connections to be used again, and a refused object to be named."""
     changed = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
-    rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(300))
+    rows = (f"<Contents><Key>{n}.txt</Key><Size>3</Size>{changed}</Contents>" for n in range(500))
     listing = f"<ListBucketResult>{''.join(rows)}</ListBucketResult>".encode()
+    connections = set()  # the server has a thread for each
 
     def answer(path: str, query: dict[str, list[str]]) -> tuple[int, dict[str, str], bytes]:
+        connections.add(threading.current_thread())
         if query:
             return 200, {}, listing
-        headers = {"ETag": '"e"', "Last-Modified": "Sat, 19 Dec 2026 02:00:00 GMT"}
-        return (
-            403 if path == "/many/7.txt" else 206,
-            headers | {"Content-Range": "bytes 0-2/3"},
-            b"one",
-        )
+        headers = {"ETag": '"e"', "Content-Range": "bytes 0-2/3"}
+        headers["Last-Modified"] = "Sat, 19 Dec 2026 02:00:00 GMT"
+        return 403 if path == "/denied/7.txt" else 206, headers, b"one"
 
-    store = {"AWS_ENDPOINT_URL": f"http://{serve(answer)}", "AWS_ALLOW_HTTP": "true"}
-    store |= {"AWS_ACCESS_KEY_ID": "somebody", "AWS_SECRET_ACCESS_KEY": "of-nobodys-business"}
-    printed = subprocess.check_output(
-        [sys.executable, "-c", FEW_FILES], cwd=CHECKOUT, env=store, text=True, timeout=120
-    )
-    assert printed.startswith("299 s3://many/7.txt: ")
-    assert "403 Forbidden" in printed
+    for name, value in {
+        "AWS_ENDPOINT_URL": f"http://{serve(answer)}",
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_ACCESS_KEY_ID": "somebody",
+        "AWS_SECRET_ACCESS_KEY": "of-nobodys-business",
+    }.items():
+        monkeypatch.setenv(name, value)
+    assert len(expand("s3://many/*.txt", "whitespace")) == 500
+    assert len(connections) < 250
+    with pytest.raises(InputError, match=r"1 of 10 inputs .*\n  s3://denied/7\.txt: .* 403"):
+        expand("s3://denied/?.txt", "whitespace")
 
 
 BLOBS = b"""<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs><Blob>
