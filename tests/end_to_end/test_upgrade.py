@@ -28,7 +28,7 @@ from tests.end_to_end.support import (
     until,
     workers,
 )
-from tests.large import each
+from tests.large import large
 from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, netns_cluster
 from wc.backends.redis.keys import JobKeys
@@ -39,10 +39,12 @@ FINISHED, UNFINISHED, REFUSED = "finished", "unfinished", "refused"
 FEW = 3
 
 
-def old_commits() -> list[str]:
-    """The latest first."""
+def old_commits() -> list[object]:
+    """The latest released one always runs; the others are large."""
     lines = (Path(__file__).with_name("upgrade_from.txt")).read_text().splitlines()
-    return [line.split()[0] for line in lines if not line.startswith("#")][::-1]
+    rows = [line.split() for line in lines if not line.startswith("#")]
+    always = [commit for commit, *why in rows if why[0] == "released:"][-1]
+    return [pytest.param(commit, marks=[] if commit == always else large) for commit, *_ in rows]
 
 
 def git(*words: str) -> subprocess.CompletedProcess[bytes]:
@@ -51,7 +53,7 @@ def git(*words: str) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(command, capture_output=True, check=False)
 
 
-@pytest.fixture(params=each(len(old_commits()), old_commits()))
+@pytest.fixture(params=old_commits())
 def old_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     """The old commit's files. A shallow clone lacks them."""
     commit = request.param
