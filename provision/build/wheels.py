@@ -37,7 +37,9 @@ LOCK = Path(__file__).with_name("requirements.txt")
 ONLY_BEFORE = {"async-timeout": (3, 11, 3), "backports-zstd": (3, 14, 0)}
 PIP_SECONDS = 300
 EPOCH = (1980, 1, 1, 0, 0, 0)  # no clock in a wheel: equal sources, equal bytes
-GLIBC_TAGS = ("manylinux_2_28", "manylinux_2_17", "manylinux2014")
+#: Hosts have glibc 2.28 or later, so every wheel for that or an older one fits. pip takes a tag
+#: with a version literally, and adds the older names only to manylinux2014.
+GLIBC_TAGS = (*(f"manylinux_2_{minor}" for minor in range(28, 4, -1)), "manylinux2014")
 
 
 class WheelError(Exception):

@@ -16,7 +16,7 @@ from packaging.utils import canonicalize_name
 from provision.build import extension, wheels
 from provision.build.cache import DATA
 from provision.build.installer import main
-from provision.build.wheels import Platform, bundle, locked
+from provision.build.wheels import Platform, bundle, dependency_wheels, locked
 
 
 def this_machine() -> Platform:
@@ -83,6 +83,15 @@ def test_the_versions_are_those_that_the_project_allows(python: tuple[int, ...])
             # If not, CONTRIBUTING.md says how to make requirements.txt anew.
             assert wanted.specifier.contains(pins[canonicalize_name(wanted.name)]), wanted
             assert wanted.extras <= pins.keys()
+
+
+def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
+    """Given an ARM host. Expect a wheel for each pin, whichever glibc its makers chose. They are
+    downloaded once for each requirements.txt."""
+    arm = Platform((3, 15, 0), "aarch64")
+    names = [path.name for path in dependency_wheels(arm)]
+    assert len(names) == locked(arm).count("==")
+    assert all(name.endswith(("-any.whl", "_aarch64.whl")) for name in names), names
 
 
 def test_a_wheel_it_does_not_know_is_refused(tmp_path: Path) -> None:
