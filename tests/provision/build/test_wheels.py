@@ -94,6 +94,13 @@ def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
     assert all(name.endswith(("-any.whl", "_aarch64.whl")) for name in names), names
 
 
+def test_the_tools_that_make_a_bundle_are_dependencies() -> None:
+    """Given an installer that brings only what is declared, as uv does. Expect both tools."""
+    project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
+    declared = {Requirement(line).name for line in project["optional-dependencies"]["control"]}
+    assert {"pip", "setuptools"} <= declared
+
+
 def test_a_wheel_it_does_not_know_is_refused(tmp_path: Path) -> None:
     wheel, carried = tmp_path / "odd-1-py3-none-any.whl", tmp_path / "bundle.pyz"
     with zipfile.ZipFile(wheel, "w") as archive:
