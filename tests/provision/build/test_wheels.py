@@ -46,6 +46,13 @@ def test_another_machine_gets_no_extension_of_ours() -> None:
     assert extension.extension("not-this-one") is None
 
 
+def test_the_kernel_suits_hosts_with_an_older_python() -> None:
+    """Given the headers of Python 3.12, whose Py_RETURN_NONE takes no reference: on a host with
+    3.11 the worker would abort when None is freed. Expect no such macro in the sources."""
+    sources = extension.kernel_sources()
+    assert [path.name for path in sources if re.search(r"Py_RETURN_\w", path.read_text())] == []
+
+
 def test_a_changed_source_is_a_new_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Given a copy of the project. If one line of wc/ changes, expect another name."""
     for name in ("pyproject.toml", "wc/a.py"):

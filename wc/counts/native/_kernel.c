@@ -10,6 +10,7 @@
 #ifndef Py_LIMITED_API
 #define Py_LIMITED_API 0x030B0000 /* one build for Python 3.11 and all later ones */
 #endif
+/* Do not use its Py_RETURN_ macros: those of 3.12 and 3.13 omit a reference that 3.11 needs. */
 #include <Python.h>
 
 #include "deltas/fold.h"
@@ -107,7 +108,7 @@ fed(TableObject *self, const Py_buffer *piece, TableObject *wide)
     }
     if (failed_with(failure))
         return NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 static PyObject *
@@ -138,7 +139,7 @@ Table_clear(TableObject *self, PyObject *Py_UNUSED(ignored))
     self->busy = false;
     if (failed_with(failure))
         return NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 /* Convert a str to a word, which is valid as long as the str. Returns -1 with an exception if the str has no
@@ -178,7 +179,7 @@ Table_count(TableObject *self, PyObject *args)
     self->busy = false;
     if (raised)
         return NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 #include "deltas_type.h"

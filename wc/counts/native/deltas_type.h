@@ -73,7 +73,7 @@ Table_add(TableObject *self, PyObject *args)
     self->busy = false;
     if (failed_with(failure) || good < many)
         return NULL;
-    Py_RETURN_NONE;
+    return Py_NewRef(Py_None);
 }
 
 static PyObject *
@@ -91,7 +91,7 @@ Table_subtract(TableObject *self, PyObject *packed)
     }
     self->busy = false;
     if (done)
-        Py_RETURN_NONE;
+        return Py_NewRef(Py_None);
     PyObject *text = refused ? NULL
                              : PyUnicode_DecodeUTF8((const char *)lack.bytes,
                                                     (Py_ssize_t)lack.length, "strict");
