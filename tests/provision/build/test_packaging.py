@@ -63,7 +63,9 @@ def site(wheel: Path) -> Path:
 
 
 def test_what_is_in_the_wheel(wheel: Path) -> None:
-    """Expect every module, Lua file, type stub and template, the kernel, the fabfile, no tests."""
+    """Expect every module, Lua file, type stub and template, the kernel, the fabfile, no tests.
+    Expect one wheel for all Pythons, whichever has built it."""
+    assert "-cp311-abi3-" in wheel.name
     names = set(zipfile.ZipFile(wheel).namelist())
     expected = {"wc/counts/_kernel.abi3.so", f"{DATA}/inventory.toml", f"{DATA}/fabfile.py"}
     for folder in FOLDERS:
