@@ -4,25 +4,18 @@ from __future__ import annotations
 
 import os
 import re
-import sysconfig
+import sys
 from pathlib import Path
 
 #: The folder with the packages: a checkout, or site-packages.
 PACKAGES = Path(__file__).resolve().parents[2]
-#: True in a checkout, which also has the C sources and the files outside packages.
+#: True in a checkout, which also has the files outside packages.
 IN_CHECKOUT = (PACKAGES / "setup.py").exists()
-#: Data folders of `pip install`, of --user, and of --target.
-_INSTALLED = (
-    Path(sysconfig.get_path("data")),
-    Path(sysconfig.get_path("data", "posix_user")),
-    PACKAGES,
-)
-#: The folder with the fabfile and other files outside packages; `pip install` puts them with data.
-DATA = (
-    PACKAGES
-    if IN_CHECKOUT
-    else next(filter(Path.is_dir, (folder / "share/faultline" for folder in _INSTALLED)))
-)
+#: Installers put data beside the packages (--target) or above them. Packages may also be links.
+_INSTALLED = (path / "share/faultline" for path in (PACKAGES, *PACKAGES.parents, Path(sys.prefix)))
+#: The folder with the fabfile and other files outside packages. ~/.local/share/faultline may exist
+#: without them, for hosts that were made without root.
+DATA = PACKAGES if IN_CHECKOUT else next(p for p in _INSTALLED if (p / "fabfile.py").exists())
 
 
 def version() -> str:

@@ -77,6 +77,14 @@ def test_what_is_in_the_wheel(wheel: Path) -> None:
     assert tops == {*FOLDERS, DATA.partition("/")[0]}
 
 
+def test_its_files_are_found_from_another_environment(site: Path, tmp_path: Path) -> None:
+    """Given a Python that has the installed packages on its path, as with `uv run --with`. Expect
+    it to find their templates."""
+    code = f"import sys; sys.path.insert(0, '{site}'); import provision.build.cache as c"
+    found = run(sys.executable, "-c", f"{code}; print(c.DATA)", cwd=tmp_path)
+    assert Path(found.strip()) == site.parents[2] / "share/faultline"
+
+
 @pytest.mark.cluster
 def test_what_is_installed_provisions(site: Path, tmp_path: Path) -> None:
     """Expect every installed module to be whole. Given a cluster of one host. If the installed
