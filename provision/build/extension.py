@@ -19,7 +19,7 @@ import tempfile
 from pathlib import Path
 
 from provision import system_programs
-from provision.build.cache import IN_CHECKOUT, PACKAGES, cache
+from provision.build.cache import DATA, IN_CHECKOUT, PACKAGES, cache
 
 NAME = "_kernel.abi3.so"
 #: The package that contains the extension.
@@ -51,9 +51,7 @@ def build() -> Path:
 
     Raises CannotBuild.
     """
-    if not IN_CHECKOUT:  # `pip install` has built it, if it could
-        if not (PACKAGES / PLACE / NAME).exists():
-            raise CannotBuild("missing in the installed package: install faultline again with pip")
+    if not IN_CHECKOUT and (PACKAGES / PLACE / NAME).exists():  # the installer has built it
         return PACKAGES / PLACE / NAME
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
@@ -71,15 +69,15 @@ def build() -> Path:
 
 
 def kernel_sources() -> list[Path]:
-    """Return the files of a checkout from which the extension is built."""
+    """Return the files from which the extension is built."""
     native = PACKAGES / "wc" / "counts" / "native"
-    return [PACKAGES / "setup.py", *sorted(native.rglob("*.[ch]"))]
+    return [DATA / "setup.py", *sorted(native.rglob("*.[ch]"))]
 
 
 def _compile(target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-        command = [sys.executable, "setup.py", "--quiet", "build_ext"]
+        command = [sys.executable, str(DATA / "setup.py"), "--quiet", "build_ext"]
         command += ["--build-lib", f"{folder}/lib", "--build-temp", f"{folder}/temp"]
         try:
             done = subprocess.run(

@@ -71,7 +71,7 @@ def bundle(platform: Platform) -> Bundle:
     installer = (Path(__file__).with_name("installer.py")).read_bytes()
     sources = {"installer": installer, **wheels, **_sources()}
     if compiled is not None:
-        sources |= {str(path.name): path.read_bytes() for path in kernel_sources() if path.exists()}
+        sources |= {path.name: path.read_bytes() for path in kernel_sources()}
     python = ".".join(map(str, platform.python))
     key = hashlib.sha256(f"{python} {platform.machine} {_metadata(project)}\n".encode())
     for name, data in sorted(sources.items()):

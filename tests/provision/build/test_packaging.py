@@ -63,13 +63,14 @@ def site(wheel: Path) -> Path:
 
 
 def test_what_is_in_the_wheel(wheel: Path) -> None:
-    """Expect every module, Lua file, type stub and template, the kernel, the fabfile, no tests.
-    Expect one wheel for all Pythons, whichever has built it."""
+    """Expect every module, Lua file, type stub and template, the kernel with its sources, the
+    fabfile, no tests. Expect one wheel for all Pythons, whichever has built it."""
     assert "-cp311-abi3-" in wheel.name
     names = set(zipfile.ZipFile(wheel).namelist())
-    expected = {"wc/counts/_kernel.abi3.so", f"{DATA}/inventory.toml", f"{DATA}/fabfile.py"}
+    expected = {"wc/counts/_kernel.abi3.so"}
+    expected |= {f"{DATA}/{name}" for name in ("inventory.toml", "fabfile.py", "setup.py")}
     for folder in FOLDERS:
-        for pattern in ("*.py", "*.lua", "*.pyi"):
+        for pattern in ("*.py", "*.lua", "*.pyi", "*.[ch]"):
             expected |= {str(p.relative_to(PACKAGES)) for p in (PACKAGES / folder).rglob(pattern)}
     expected |= {f"{DATA}/supervisor/{p.name}" for p in (PACKAGES / "supervisor").iterdir()}
     assert expected <= names, sorted(expected - names)
