@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 
+from provision.build.extras import install_command
+
 
 def main() -> None:
     try:
         from faultline.program import run  # noqa: PLC0415 - what hosts need is less
     except ModuleNotFoundError as error:
-        sys.stderr.write(f"{error.name} is missing: run pip install 'faultline[control]'\n")
+        sys.stderr.write(f"{error.name} is missing: run {install_command('control')}\n")
         sys.exit(2)
     run()
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from provision import own_namespaces
+from provision.build.extras import install_command
 from provision.connect.factory import abilities
 from provision.exit_codes import DONE, CommandError, UsageError
 from provision.inventory.units import Typed, count
@@ -41,8 +42,7 @@ def dashboard(
         from faultline.dashboard.collector import Collector  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise CommandError(
-            f"{error.name} is not installed: run scripts/quickstart once more, or pip install"
-            " '.[control]'"
+            f"{error.name} is not installed: run {install_command('control')}"
         ) from None
     listening = socket.socket()
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -13,6 +13,7 @@ from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
 from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
 from provision import placement, system_programs
+from provision.build.extras import install_command
 from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
 from provision.inventory.units import Typed, count, duration, one_of
 from provision.output import print_text, sudo_command
@@ -89,7 +90,7 @@ def _check_machine() -> None:
         flags = " ".join(f"--cap-add {name}" for name in missing)
         raise UsageError(f"submissions run in namespaces: start this container with {flags}")
     if not find_spec("pandas"):
-        raise UsageError("solutions count with pandas: .venv/bin/pip install '.[labs]'")
+        raise UsageError(f"solutions count with pandas: {install_command('labs')}")
     if missing := [program for program in sandbox.PROGRAMS if not shutil.which(program)]:
         fix = system_programs.remedy_here(missing)
         raise UsageError(f"submissions need {', '.join(missing)}: {fix}")

@@ -163,7 +163,8 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
         with redirected(STDERR, *[STDOUT] * options.json):  # an app may print
             figures = run(options)
     except ModuleNotFoundError as error:
-        reason, code = f"--engine {options.engine}: pip install {error.name}", 2
+        remedy = "pip install '/path/to/faultline[engines]'"
+        reason, code = f"--engine {options.engine}: {error.name} is missing: {remedy}", 2
     except (UsageError, InputError, OSError) as error:
         reason, code = str(error), 2
     except (AppError, BadInput, DamagedRun) as error:

@@ -14,6 +14,7 @@ from typing import Any
 from faultline.control.formats import format_age, format_duration, format_size
 from faultline.control.jobs.job_names import is_named
 from faultline.control.runs.folder import LATEST, LEAVES_RUNS, Run, RunError, RunFolders
+from provision.build.extras import install_command
 from provision.confirmation import confirm
 from provision.exit_codes import DONE, FAILED, UsageError
 from provision.inventory.model import Inventory
@@ -92,8 +93,7 @@ def timeline(
         from faultline.control.timeline import html, png, reading  # noqa: PLC0415 - check options first
     except ModuleNotFoundError as error:
         raise RunError(
-            f"timelines need {error.name}, which is not installed: run scripts/quickstart once"
-            " more, or pip install '.[control]'"
+            f"timelines need {error.name}, which is not installed: run {install_command('control')}"
         ) from None
     with folder.as_owner():
         data = reading.read(selected)

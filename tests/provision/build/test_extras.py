@@ -1,0 +1,51 @@
+"""The command that adds an extra: it fits the installer, and never asks the index for our name."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from provision.build import extras
+from provision.build.cache import PACKAGES
+
+GIT = {"url": "file:///src", "vcs_info": {"vcs": "git", "commit_id": "abc"}, "subdirectory": "f"}
+
+
+@pytest.mark.parametrize(
+    ("marker", "source", "expected"),
+    [
+        ("uv-receipt.toml", {"url": "file:///src"}, "uv tool install 'faultline[*] @ file:///src'"),
+        (
+            "pipx_metadata.json",
+            GIT,
+            "pipx install --force 'faultline[*] @ git+file:///src@abc#subdirectory=f'",
+        ),
+        ("pyvenv.cfg", None, " '/path/to/faultline[*]'"),
+    ],
+)
+def test_it_repeats_the_installation(
+    marker: str, source: object, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Given the files that an installer leaves. Expect its command, with the source, if known."""
+    (tmp_path / marker).touch()
+    (info := tmp_path / "faultline-0.1.0.dist-info").mkdir()
+    if source:
+        (info / "direct_url.json").write_text(json.dumps(source))
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(extras, "PACKAGES", tmp_path)
+    monkeypatch.setattr(extras, "IN_CHECKOUT", False)
+    assert extras.install_command("labs").endswith(expected.replace("*", "control,labs"))
+
+
+def test_without_the_extra_the_program_names_the_checkout() -> None:
+    """Given a Python without any package. Expect exit code 2, and a command with the folder."""
+    command = [sys.executable, "-S", "-E", "-m", "faultline"]
+    done = subprocess.run(command, cwd=PACKAGES, capture_output=True, text=True, check=False)
+    assert done.returncode == 2
+    assert re.search(r" is missing: run .*pip install ", done.stderr)
+    assert f"--editable '{PACKAGES}[control]'" in done.stderr
