@@ -47,10 +47,10 @@ def test_another_machine_gets_no_extension_of_ours() -> None:
 
 
 def test_the_kernel_suits_hosts_with_an_older_python() -> None:
-    """Given the headers of Python 3.12, whose Py_RETURN_NONE takes no reference: on a host with
-    3.11 the worker would abort when None is freed. Expect no such macro in the sources."""
-    sources = extension.kernel_sources()
-    assert [path.name for path in sources if re.search(r"Py_RETURN_\w", path.read_text())] == []
+    """Given a newer Python's headers, with which Py_RETURN_NONE frees None on 3.11, and a format
+    such as "s#" raises SystemError before 3.13. Expect neither in the sources."""
+    unfit = re.compile(r'Py_RETURN_\w+|"\S*[syzuU]#\S*"')
+    assert unfit.findall("".join(path.read_text() for path in extension.kernel_sources())) == []
 
 
 def test_a_changed_source_is_a_new_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,11 +6,11 @@
  * The interpreter's lock is released while text is scanned, deltas are checked and folded, and
  * words are sorted. A Table must not be used by two threads at once: the second gets an error.
  */
-#define PY_SSIZE_T_CLEAN
 #ifndef Py_LIMITED_API
 #define Py_LIMITED_API 0x030B0000 /* one build for Python 3.11 and all later ones */
 #endif
-/* Do not use its Py_RETURN_ macros: those of 3.12 and 3.13 omit a reference that 3.11 needs. */
+/* Newer headers break two things on an older Python, so neither is used: the Py_RETURN_ macros
+ * (3.12 omits a reference that 3.11 needs), and formats with # (3.13 ignores PY_SSIZE_T_CLEAN). */
 #include <Python.h>
 
 #include "deltas/fold.h"
@@ -99,9 +99,9 @@ fed(TableObject *self, const Py_buffer *piece, TableObject *wide)
         wide->busy = false;
     if (failure == BAD_TEXT) {
         size_t left = table->end - table->valid;
-        PyObject *value = Py_BuildValue("(Ky#)", (unsigned long long)(table->offset + table->valid),
-                                        (const char *)table->buffer + table->valid,
-                                        (Py_ssize_t)(left < 4 ? left : 4));
+        PyObject *bytes = PyBytes_FromStringAndSize((const char *)table->buffer + table->valid,
+                                                    (Py_ssize_t)(left < 4 ? left : 4));
+        PyObject *value = Py_BuildValue("(KN)", (unsigned long long)(table->offset + table->valid), bytes);
         PyErr_SetObject(BadText, value);
         Py_XDECREF(value);
         return NULL;
@@ -187,8 +187,8 @@ Table_count(TableObject *self, PyObject *args)
 static PyObject *
 pair_of(const Table *table, const Entry *entry)
 {
-    return Py_BuildValue("(s#K)", (const char *)word_of(table, entry),
-                         (Py_ssize_t)length_of(entry), (unsigned long long)entry->count);
+    PyObject *word = PyUnicode_FromStringAndSize((const char *)word_of(table, entry), (Py_ssize_t)length_of(entry));
+    return Py_BuildValue("(NK)", word, (unsigned long long)entry->count);
 }
 
 /* Return a list of the last `most` rows before `last`, in reverse order; or NULL with an exception. */
