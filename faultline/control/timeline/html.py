@@ -85,10 +85,12 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
         x = [*(event["at"] + step for step in steps), event["until"]]
         text = [""] * len(x)
         text[0 if label.text_at == event["at"] else -1] = event["text"]
+        # plotly 6 refuses the shorter #rrggbbaa.
+        red, green, blue = bytes.fromhex(chart.colour(event["kind"]).removeprefix("#"))
         figure.add_trace(
             Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,
                     textposition="middle left" if label.is_before else "middle right",
-                    line={"color": f"{chart.colour(event['kind'])}77", "width": 15},
+                    line={"color": f"rgba({red}, {green}, {blue}, 0.47)", "width": 15},
                     hovertemplate=event["text"], name=event["host"]),
             1, 1,
         )  # fmt: skip

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import combinations
 from typing import Any
 
-from faultline.control.timeline import chart
+from faultline.control.timeline import chart, html
 from faultline.control.timeline.reading import Timeline
 
 
@@ -60,3 +60,8 @@ def test_no_text_is_on_another() -> None:
     assert lanes.first == {"h1": 0, "h2": 4}
     assert lanes.count == 6
     assert {lane for lane, _, _ in taken} == {1, 2, 3, 5}
+
+
+def test_a_band_has_a_colour_that_every_plotly_takes() -> None:
+    """Given a fault that lasts. Expect its translucent bar as rgba(), as plotly 6 needs it."""
+    assert ', 0.47)","width":15' in html.draw(timeline(band(1, 5)))
