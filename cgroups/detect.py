@@ -15,7 +15,7 @@ def hierarchy(mounts: Path = MOUNTS) -> Hierarchy:
 
     Without a writable one, as in many containers, return groups that are limited by signals.
     """
-    rows = [line.split() for line in mounts.read_text().splitlines()]
+    rows = [line.split() for line in os.fsdecode(mounts.read_bytes()).splitlines()]
     for _device, folder, kind, options, *_ in rows:
         if kind == "cgroup" and "cpu" in options.split(",") and os.access(folder, os.W_OK):
             from cgroups.v1 import V1  # noqa: PLC0415 - a worker's start imports one kind only

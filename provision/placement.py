@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import stat
+import sysconfig
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
@@ -47,6 +48,11 @@ def placed(inventory: Inventory) -> Inventory:
         raise UsageError(
             f'{inventory.path}: hosts on this machine need Linux: use connection = "ssh", or a'
             " container (docs/hosts.md)"
+        )
+    if "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or ""):
+        raise UsageError(
+            f"{inventory.path}: hosts need glibc, and this system has musl, as Alpine does: use one"
+            ' such as Debian, or connection = "ssh"'
         )
     kind, data = _existing(name)
     if kind and wanted not in ("auto", kind):

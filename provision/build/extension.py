@@ -38,7 +38,7 @@ class CannotBuild(Exception):
 
 def extension(machine: str) -> bytes | None:
     """Return the extension for a machine type (`uname -m`); None if it cannot be built here."""
-    if machine != platform.machine():
+    if (machine, "linux") != (platform.machine(), sys.platform):
         return None
     try:
         return build().read_bytes()

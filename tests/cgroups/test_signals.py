@@ -44,7 +44,7 @@ def keepers(group: str) -> list[psutil.Process]:
     """The limit's guard and its loop, which have the group's folder open."""
     found = {}
     for process in psutil.process_iter():
-        with suppress(FileNotFoundError, psutil.NoSuchProcess):
+        with suppress(OSError, psutil.NoSuchProcess):
             files = [file.resolve() for file in Path(f"/proc/{process.pid}/fd").iterdir()]
             if TREE.path(group) in files:
                 found[process] = process.ppid()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sysconfig
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -79,6 +80,12 @@ def test_what_needs_a_firewall_is_refused(
 ) -> None:
     with pytest.raises(UsageError, match=f"no firewall to {reason}.*in namespaces or over SSH"):
         parse_partition(place(**tables), PartitionOptions(**options))
+
+
+def test_alpine_is_refused(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sysconfig.get_config_vars(), "HOST_GNU_TYPE", "x86_64-pc-linux-musl")
+    with pytest.raises(UsageError, match="musl, as Alpine does"):
+        place()
 
 
 def test_chaos_draws_only_what_can_be_done(place: Place) -> None:
