@@ -34,6 +34,10 @@ def require_root() -> None:
         skip(reason)
 
 
+def needs_program(name: str) -> pytest.MarkDecorator:
+    return pytest.mark.skipif(not shutil.which(name), reason=f"needs the program {name}")
+
+
 #: Marks for tests that run as an ordinary user too, but for this one.
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 needs_namespaces = pytest.mark.skipif(bool(against_namespaces()), reason=against_namespaces())

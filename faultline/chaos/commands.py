@@ -91,6 +91,8 @@ def chaos(
         raise UsageError("--input is missing: name files that all hosts have")
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(inventory_path, written, schedule or str(replay))
+    if not (written or faults) and (reason := stalls.refusal(inventory)):
+        print_text(f"no partitions are drawn: {reason}", sys.stderr)
     judgements, codes = [], []
     with tempfile.TemporaryDirectory(prefix="faultline-chaos-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)  # the workers read the text

@@ -19,7 +19,7 @@ from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
 from cgroups.probe import Measurement, probe
 from cgroups.signals import Signals
-from tests.machine import skip
+from tests.machine import require_root, skip
 from tests.netns import poll, unique_name
 
 CHECKOUT = Path(__file__).parents[2]
@@ -32,7 +32,6 @@ exec "$@"
 
 @pytest.fixture(params=["control groups", "signals"])
 def tree(request: pytest.FixtureRequest) -> Hierarchy:
-    """Skips without root, and on a laptop without control groups; in CI a missing part fails."""
     if os.geteuid() != 0:
         pytest.skip("needs root")
     if request.param == "signals":
@@ -54,7 +53,10 @@ def cluster(tree: Hierarchy) -> Iterator[str]:
 
 def program(tree: Hierarchy) -> list[str]:
     """The command line that uses this kind of groups."""
-    container = [] if tree.version else ["unshare", "--mount", "sh", "-c", READ_ONLY, "sh"]
+    container = []
+    if tree.version != hierarchy().version:
+        require_root()  # to hide the control groups
+        container = ["unshare", "--mount", "sh", "-c", READ_ONLY, "sh"]
     return [*container, sys.executable, "-m", "cgroups"]
 
 

@@ -207,7 +207,8 @@ def test_a_scenario_is_drawn_by_a_seed_and_written_down() -> None:
 def test_faults_of_own_programs(tmp_path: Path) -> None:
     """Given a program on two of three hosts. Expect faults there, and none of workers."""
     program = {"name": "node", "command": "./node", "hosts": ["h1", "h3"]}
-    document = {"cluster": {"name": "own", "counting": False}, "programs": [program]}
+    cluster = {"name": "own", "connection": "netns", "counting": False}
+    document = {"cluster": cluster, "programs": [program]}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
     kinds = list(scenario.faults_of(inventory))
     steps = scenario.draw(

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from tests.machine import needs_root
+from tests.machine import needs_program, needs_root
 from tests.netns import TestCluster, unique_name
 from tests.soak.commands import Commands, Finding
 from tests.soak.inputs import Inputs
@@ -37,6 +37,7 @@ def test_anything_but_one_object_is_a_finding(printed: str) -> None:
 
 
 @needs_root
+@needs_program("ip")
 def test_what_is_left_behind_is_found(tmp_path: Path) -> None:
     # Given a file, and a process, that bear the cluster's name, and nothing else that does
     name = unique_name()

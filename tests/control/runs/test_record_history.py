@@ -23,7 +23,8 @@ def test_a_history_becomes_a_run(tmp_path: Path, capsys: pytest.CaptureFixture[s
     it lacks, and its verdict to be the same when it is judged again."""
     inventory = tmp_path / "inventory.toml"
     inventory.write_text(
-        f'[cluster]\nname = "{unique_name()}"\n[runs]\nfolder = "{tmp_path}/runs"\n'
+        f'[cluster]\nname = "{unique_name()}"\nconnection = "netns"\n'
+        f'[runs]\nfolder = "{tmp_path}/runs"\n'
     )
     history = faultline.History()
     with history.write("x", 1):

@@ -14,9 +14,10 @@ from provision.connect.contract import ConnectionFailed
 from provision.connect.ssh import SshConnector
 from provision.connect.ssh_config import Target, target
 from provision.inventory.model import Host
+from tests.machine import needs_program
 from tests.netns import TestCluster, poll
 
-pytestmark = pytest.mark.xdist_group("ssh")
+pytestmark = [pytest.mark.xdist_group("ssh"), needs_program("ssh")]
 CONFIG = "Include parts/*\n"
 PART = """
 Host one t*

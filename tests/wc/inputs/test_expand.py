@@ -84,6 +84,8 @@ def test_what_is_no_text_by_its_first_bytes_is_refused(
 
 @pytest.mark.parametrize("path", ["/proc/cpuinfo", "/sys/class/net/lo/address"])
 def test_a_file_whose_size_is_not_its_content_is_refused(path: str) -> None:
+    if not os.path.exists(path):
+        pytest.skip(f"there is no {path}")
     size = os.stat(path).st_size
     with pytest.raises(InputError, match=rf"{path}: its reported size \({size} bytes\) differs"):
         expand.expand(path, "whitespace")
