@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from faultline.control import local_command
 from faultline.control.local_command import NoServer
-from provision.connect.contract import CommandFailed, ConnectorError
+from provision.connect.contract import CommandFailed, ConnectorError, missing_host
 from provision.connect.hosts import Hosts
 from provision.exit_codes import UsageError
 from provision.host.layout import FORMAT
@@ -150,9 +150,8 @@ class Cluster(Hosts):
 def failure_reason(stderr: str, exit_code: int) -> str:
     """Return why a program on a host failed, with the remedy if one is known."""
     text = stderr.strip()
-    no_program = "No such file or directory" in text and "/env/bin/python" in text
-    if no_program or "unknown user" in text or ("user" in text and "does not exist" in text):
-        return "is not provisioned (run: fab provision)"
+    if remedy := missing_host(text):
+        return remedy
     if exit_code == 2 and text.startswith("usage: python -m wc"):
         problem = text.splitlines()[-1].partition("error: ")[2].partition(" (choose from")[0]
         return f"its version is not that of this controller ({problem}): run `fab provision`"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-from provision.connect.contract import CommandFailed
+from provision.connect.contract import CommandFailed, missing_host
 from provision.exit_codes import FAILED, UNKNOWN
 from provision.output import print_json, print_text
 
@@ -30,7 +30,7 @@ class Console:
         """Print an error: the exit code is FAILED if the target refused, else UNKNOWN."""
         reason = str(error).removeprefix(f"{where}: ")
         if isinstance(error, CommandFailed):
-            reason = error.result.stderr.strip() or reason
+            reason = missing_host(error.result.stderr) or error.result.stderr.strip() or reason
         elif not isinstance(error, NoEffectError):
             self.code = UNKNOWN
         self.code = self.code or FAILED

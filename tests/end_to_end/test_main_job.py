@@ -44,6 +44,7 @@ def test_counts_stay_exact_under_faults(lab: TestCluster) -> None:
         """A busy machine may make a replica look away for a moment."""
         return faultline.Cluster(lab.path).run(*words, codes=(0, 1))
 
+    assert "fab provision" in lab.fab("kill-worker", code=2 if has_firewall else 1).stderr
     # Given hosts, which a second run does not change
     assert ("hosts are plain processes on 127." in lab.fab("provision").stdout) != has_firewall
     lab.fab("wait-ready")
