@@ -266,9 +266,11 @@ def main() -> int:
     python = "python3" if is_default else python.rpartition("/")[2]
     if missing and options.packages and manager:
         print(" ".join(packages(manager, missing, python)))
-    elif missing:
-        print(refusal(manager, missing, python))
-    return 1 if (missing if options.packages else set(missing) - set(OPTIONAL)) else 0
+        return 1
+    can_run = set(missing) <= set(OPTIONAL)
+    if missing:
+        print(f"{'going on without what is ' * can_run}{refusal(manager, missing, python)}")
+    return 0 if can_run and not (missing and options.packages) else 1
 
 
 if __name__ == "__main__":

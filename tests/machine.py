@@ -5,6 +5,9 @@ from __future__ import annotations
 import os
 import shutil
 from functools import cache
+from importlib import import_module
+from importlib.util import find_spec
+from types import ModuleType
 from typing import NoReturn
 
 import pytest
@@ -16,7 +19,7 @@ def skip(reason: str) -> NoReturn:
     """Skip a test; fail it with FAULTLINE_SKIP=no, on a machine that should have everything."""
     if os.environ.get("FAULTLINE_SKIP") == "no":
         pytest.fail(reason)
-    pytest.skip(reason)
+    pytest.skip(reason, allow_module_level=True)
 
 
 @cache
@@ -32,6 +35,13 @@ def require_root() -> None:
     """Skip unless root can make clusters of namespaces here."""
     if reason := against_namespaces():
         skip(reason)
+
+
+def hdrh() -> ModuleType:
+    """Return the reference for percentiles. Without it the test, or its whole file, is skipped."""
+    if not find_spec("hdrh"):
+        skip("needs hdrhistogram, which needs a C compiler")
+    return import_module("hdrh.histogram")
 
 
 def needs_program(name: str) -> pytest.MarkDecorator:

@@ -376,7 +376,7 @@ def test_a_command_that_takes_too_long_ends_with_all_that_it_started(
     apply = f"sh -c 'echo $$ >{pid}; exec sleep 1000'; touch {data.broken}"
     with pytest.raises(engine.FaultCommandError, match="no end after"):
         engine.begin(data.records, engine.FaultRequest(**json.loads(data.order(apply=apply))))
-    poll(lambda: not Path(f"/proc/{int(pid.read_text())}").exists())
+    poll(lambda: processes.state(int(pid.read_text()))[0] in processes.GONE)
     assert not data.broken.exists()
 
 

@@ -8,7 +8,7 @@ import random
 from collections import Counter
 from typing import Any
 
-from hdrh.histogram import HdrHistogram
+from tests.machine import hdrh
 
 Row = dict[str, Any]
 START, SECONDS, HOSTS = 1766085600.0, 120, ("h1", "h2", "h3")
@@ -17,7 +17,7 @@ RATE, BOUND = 42.0, 150
 SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
 #: A worker of h2, its Redis, for how long that is away, and until it has what it missed.
 KILL_WORKER, KILL, AWAY, REFILLED = 8.4, 95.0, 2.6, 104.0
-RANGE = HdrHistogram(1, 3_600_000_000, 2)
+RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 
 #: As faultline/faults/remote.py has them.
 FAULTS: list[dict[str, Any]] = [

@@ -6,8 +6,8 @@ import itertools
 import os
 
 import pytest
-from hdrh.histogram import HdrHistogram
 
+from tests.machine import hdrh
 from tests.wc.support.cluster import Cluster
 from wc.backends.api import Claim, Commit, DueSplit
 from wc.backends.redis import work_queue
@@ -210,7 +210,7 @@ def test_latencies_of_a_stream(one: Replica, job: str) -> None:
     assert {stage: sum(counts.values()) for stage, counts in found.items()} == dict.fromkeys(
         ("total", "injection", "queueing", "processing"), 6
     )
-    reference = HdrHistogram(1, 3_600_000_000, 2)
+    reference = hdrh().HdrHistogram(1, 3_600_000_000, 2)
     for microseconds in [value for counts in found.values() for value in counts]:
         assert reference.get_lowest_equivalent_value(microseconds) == microseconds
     least = [reference.get_lowest_equivalent_value(seconds) for seconds in (1_250_000, 60_000_000)]
