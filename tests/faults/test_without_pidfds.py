@@ -42,7 +42,6 @@ def test_signals_reach_exactly_their_process() -> None:
         poll(lambda: child.poll() == -signal.SIGKILL)
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # of a fork with threads
 def test_a_fork_is_waited_for() -> None:
     def fail() -> None:
         raise SystemExit(3)

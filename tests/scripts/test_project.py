@@ -72,7 +72,7 @@ def test_wrong_usage(case: str, tmp_path: Path) -> None:
     # Given the inventory of a cluster that nobody has to make for this
     inventory = tmp_path / "inventory.toml"
     hosts = [f'[[hosts]]\nname = "h{n}"\naddress = "198.18.0.{n}"\n' for n in (1, 2, 3)]
-    inventory.write_text('[cluster]\nname = "none"\nconnection = "netns"\n' + "".join(hosts))
+    inventory.write_text('[cluster]\nname = "none"\n' + "".join(hosts))
     arguments, message = WRONG[case]
     # If options do not fit together; expect what is allowed, and exit code 2
     script = CHECKOUT / "scripts/merge_counters"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import platform
 import re
-import subprocess
+import sys
 import tomllib
 import zipfile
 from pathlib import Path
@@ -17,22 +17,20 @@ from provision.build import extension, wheels
 from provision.build.cache import DATA
 from provision.build.installer import main
 from provision.build.wheels import Platform, bundle, dependency_wheels, locked
+from tests.machine import skip
 
 
 def this_machine() -> Platform:
-    said = subprocess.check_output(["/usr/bin/python3", "-V"], text=True)
-    version = tuple(int(part) for part in re.findall(r"\d+", said))
-    return Platform(version, platform.machine())
+    return Platform(tuple(sys.version_info[:3]), platform.machine())
 
 
 def test_equal_sources_equal_name() -> None:
     first, second = bundle(this_machine()), bundle(this_machine())
     assert (first.name, first.content) == (second.name, second.content)
-    assert {
-        "wc/worker/daemon.py",
-        "wc/backends/lua/merge.lua",
-        "wc/counts/_kernel.abi3.so",
-    } <= first.modules
+    assert {"wc/worker/daemon.py", "wc/backends/lua/merge.lua"} <= first.modules
+    if not extension.extension(platform.machine()):
+        skip("needs a C compiler, and Python's headers")
+    assert "wc/counts/_kernel.abi3.so" in first.modules
 
 
 def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
