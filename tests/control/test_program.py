@@ -11,6 +11,7 @@ import pytest
 from fabric import Config, Executor
 
 from faultline.program import Program
+from tests.machine import needs_root
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 
@@ -60,6 +61,7 @@ def test_one_object_is_of_one_command(capfd: pytest.CaptureFixture[str]) -> None
     assert "not top and status" in json.loads(capfd.readouterr().out)["error"]["message"]
 
 
+@needs_root
 @pytest.mark.parametrize("line", ["--name --", "--name=--", "--name=--json", "--name=-x"])
 def test_a_value_may_begin_with_a_hyphen(line: str, capfd: pytest.CaptureFixture[str]) -> None:
     """Expect the command to refuse this name of a job, not the parser an option."""
