@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import BinaryIO, Self
 
 from provision.build.cache import PACKAGES
-from provision.unnamed_file import unnamed_file
+from provision.connect.unnamed_file import unnamed_file
 
 #: Seconds that the server may take to import what it needs.
 START_SECONDS = 60

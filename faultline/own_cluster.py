@@ -15,7 +15,8 @@ import toml
 
 from faultline.api import Cluster
 from faultline.tasks.command import Error
-from provision import own_namespaces, placement, system_programs
+from provision import own_namespaces, system_programs
+from provision.connect import placement
 
 ENDING = (signal.SIGINT, signal.SIGTERM)
 

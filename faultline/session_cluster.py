@@ -21,10 +21,10 @@ from faultline.own_cluster import destroy
 from faultline.tasks.command import Error
 from provision import own_namespaces
 from provision.connect.factory import abilities
+from provision.connect.placement import astray
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory
-from provision.placement import astray
 
 #: Last lines of each program's log that a report has.
 LOG_LINES = 20

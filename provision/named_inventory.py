@@ -9,10 +9,10 @@ from pathlib import Path
 from provision import own_namespaces
 from provision.build.cache import DATA
 from provision.connect.factory import abilities
+from provision.connect.placement import placed
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory, load
 from provision.inventory.units import Typed
-from provision.placement import placed
 
 
 def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:

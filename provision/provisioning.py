@@ -10,7 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from provision import placement, rosters
+from provision import rosters
+from provision.connect import placement
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts

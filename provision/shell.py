@@ -7,11 +7,11 @@ import subprocess
 import sys
 
 from provision.connect.factory import abilities, connect
+from provision.connect.placement import astray
 from provision.exit_codes import UsageError
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
 from provision.output import print_json
-from provision.placement import astray
 
 
 def run(inventory_path: Typed, *, command_line: str, host: Typed, as_json: bool) -> int:

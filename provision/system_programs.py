@@ -94,12 +94,12 @@ def is_linux() -> bool:
 
 
 def python_word(first: "Iterable[str]" = ()) -> str:
-    """Return a shell word for the first CPython from 3.11 on: of these paths, then the system's.
+    """Return a shell word for the first CPython from 3.11 on: of these words, or the system's.
 
     Hosts' packages have no builds for free-threaded Pythons.
     """
     return (
-        f'"$(for p in {" ".join([*map(shlex.quote, first), PYTHONS])}; do case $("$p" -VV 2>&1) in'
+        f'"$(for p in {" ".join([*first, PYTHONS])}; do case $("$p" -VV 2>&1) in'
         ' *free-thread*|*PyPy*) ;; Python?3.1[1-9].*) echo "$p"; break ;; esac; done)"'
     )
 
@@ -243,7 +243,7 @@ def main() -> int:
     )
     options = parser.parse_args()
     one_user = not _output(f"{NOBODY} echo yes")
-    python = python_word(own_python(one_user))
+    python = python_word(map(shlex.quote, own_python(one_user)))
     if options.python:
         found = _output(f"echo {python}").strip()
         sys.stdout.buffer.write(os.fsencode(found))

@@ -12,7 +12,8 @@ from typing import NoReturn
 
 import pytest
 
-from provision import own_namespaces, placement
+from provision import own_namespaces
+from provision.connect import placement
 
 
 def skip(reason: str) -> NoReturn:

@@ -14,8 +14,8 @@ from typing import BinaryIO
 
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, Result
 from provision.connect.loopback import LoopbackConnector
+from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.model import Inventory
-from provision.unnamed_file import unnamed_file
 from wc.cli import fork_client
 
 

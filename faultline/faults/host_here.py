@@ -17,7 +17,7 @@ from faultline.faults.host import forks, own_modules
 from provision.connect.contract import ENVIRONMENT, CommandTimedOut, RawResult
 from provision.connect.loopback import LoopbackConnector
 from provision.connect.netns import enter
-from provision.unnamed_file import unnamed_file
+from provision.connect.unnamed_file import unnamed_file
 
 
 def run(

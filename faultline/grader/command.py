@@ -12,8 +12,9 @@ from faultline.grader import sandbox
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
 from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
-from provision import placement, system_programs
+from provision import system_programs
 from provision.build.extras import install_command
+from provision.connect import placement
 from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
 from provision.inventory.units import Typed, count, duration, one_of
 from provision.output import print_text, sudo_command

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from typing import ClassVar
 
 from provision.connect.contract import Connector, RawResult, kill
+from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.model import Host
-from provision.unnamed_file import unnamed_file
 
 
 class LoopbackConnector(Connector):

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from shlex import quote
 
+from provision.connect.placement import MARK
 from provision.host.fact_commands import OURS
 from provision.host.layout import unit_name, unit_path, user_comment
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
-from provision.placement import MARK
 
 CHANGED = "removed: "
 NOT_OURS = "has no {mark} in it: provision did not make it, and it is left as it is"

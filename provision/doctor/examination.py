@@ -17,8 +17,9 @@ from typing import Any
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
-from provision import own_namespaces, placement
+from provision import own_namespaces
 from provision.build import extension
+from provision.connect import placement
 from provision.connect.contract import ENVIRONMENT, CommandFailed, Connector, ConnectorError
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from provision import system_programs
 from provision.connect.factory import abilities
+from provision.connect.placement import MARK
 from provision.host import facts, server_commands
 from provision.host.exposure import exposed_script
 from provision.host.facts import Fact
 from provision.host.layout import ROSTER
 from provision.host.readiness import ready_command
 from provision.inventory.model import Host, Inventory
-from provision.placement import MARK
 
 #: A program that hosts run, with supervisord's socket as its argument.
 PROCESS_INFO = Path(__file__).parent / "supervisord" / "process_info.py"

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
 from provision.inventory.model import Host, Inventory
-from provision.placement import MARK
 
 #: The program that starts and stops a host's extra workers, and their group. Only hosts that may
 #: have extra workers run it.

@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from provision import system_programs
+from provision.connect.placement import MARK
 from provision.host.actions import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.fact_commands import unused_script
 from provision.host.facts import Facts
-from provision.placement import MARK
 
 # Hosts that share a machine change it one at a time. The lock is on a folder that every machine
 # has, so no lock file remains.

@@ -34,10 +34,17 @@ def server(inventory: Inventory) -> str:
 
 def python(inventory: Inventory) -> str:
     """Return a shell word for the path of the hosts' Python, empty if they have none."""
-    if inventory.cluster.python:
-        return system_programs.python_word([inventory.cluster.python])
     is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
-    return system_programs.python_word(system_programs.own_python(one_user) if is_local else ())
+    if path := inventory.cluster.python:  # root runs it only if no other user may change it
+        first = [f'$([ -n "$({_others(inventory, path)})" ] || echo {path})']
+    else:
+        first = [*map(shlex.quote, system_programs.own_python(one_user) if is_local else ())]
+    return system_programs.python_word(first)
+
+
+def _others(inventory: Inventory, path: str) -> str:
+    """Return a script that prints the parts of a path that other users than root may change."""
+    return ":" if inventory.redis_user == "root" else exposed_script(path)
 
 
 def is_raft(inventory: Inventory) -> bool:
@@ -80,18 +87,17 @@ def problems_script(inventory: Inventory) -> str:
             f"{setting}: {user} may not open it: move it, or change its mode or its folders'"
         )
         exposed = shlex.quote(f"{setting}: others than root may change ")
-        # Where root is the only user, there are no others.
-        others = ":" if inventory.redis_user == "root" else exposed_script(path)
         checks.append(
             f"if [ ! -f {path} ]; then echo {missing}; else"
             f" {_as_nobody(inventory)} test -{access} {path} || echo {closed};"
-            f" for p in $({others}); do echo {exposed}$p; done; fi"
+            f" for p in $({_others(inventory, path)}); do echo {exposed}$p; done; fi"
         )
     if path := inventory.cluster.python:
         other = shlex.quote(
             f'[cluster] python = "{path}": is no CPython 3.11 or later with the GIL'
         )
-        checks.append(f"[ ! -f {path} ] || [ {python(inventory)} = {path} ] || echo {other}")
+        is_reported = f'[ ! -f {path} ] || [ -n "$({_others(inventory, path)})" ]'
+        checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
     return "; ".join(checks) or ":"
 
 

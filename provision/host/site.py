@@ -18,6 +18,7 @@ from provision import rosters, system_programs
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, bundle
 from provision.connect.factory import abilities
+from provision.connect.placement import LOOPBACK
 from provision.host import operations, programs, sentinel, server_commands, templates
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.fact_commands import redis_failure
@@ -48,7 +49,6 @@ from provision.host.supervisord.supervision import (
     WORKERS,
 )
 from provision.inventory.model import Host, Inventory
-from provision.placement import LOOPBACK
 
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60

@@ -41,7 +41,7 @@ DURABILITY = {"wait": "aof", "raft": "log"}
 
 @dataclass(frozen=True)
 class Cluster:
-    """provision/placement.py replaces the `connection` "auto". It also sets `one_user` if plain
+    """provision/connect/placement.py replaces the `connection` "auto". It sets `one_user` if plain
     processes cannot change their user, `fallback` to the reason against namespaces, and `written`
     to the inventory's own addresses if hosts have got others."""
 

@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 import faultline
-from provision import placement
+from provision.connect import placement
 from provision.connect.factory import abilities
 from tests.machine import skip
 from tests.netns import TestCluster, poll, unique_name, write_inventory

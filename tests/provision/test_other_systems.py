@@ -47,7 +47,6 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
     Expect hosts to run these as users of their own, and destroy to end them all."""
     require_root()
     with tempfile.TemporaryDirectory(dir="/opt") as folder:
-        Path(folder).chmod(0o755)
         server = Path(shutil.copy("/usr/bin/redis-server", folder))
         Path(folder, "python").symlink_to("/usr/bin/python3")
         document = {
@@ -60,6 +59,9 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
         program = ("unshare", "--mount", "sh", "-c", hide, "sh", *CONTAINER, str(FAB))
         cluster = replace(write_inventory(tmp_path / "inventory.toml", document), program=program)
         try:
+            Path(folder).chmod(0o777)
+            assert "others than root may change" in cluster.fab("provision", code=2).stderr
+            Path(folder).chmod(0o755)
             assert "not namespaces: this container's root lacks" in cluster.fab("provision").stdout
             poll(lambda: cluster.all_run("h1"))
             assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0

@@ -8,9 +8,9 @@ from __future__ import annotations
 from faultline.faults.network.topology import Cuts
 from faultline.faults.registry import FaultCommands
 from provision.connect.factory import abilities
+from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
-from provision.placement import REMEDY
 
 NOTE = "no firewall is involved: calls of faultline's own Redis clients stall"
 

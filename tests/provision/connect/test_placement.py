@@ -13,7 +13,7 @@ import toml
 
 from faultline.chaos import scenario
 from faultline.faults.network.options import PartitionOptions, parse_partition
-from provision import placement
+from provision.connect import placement
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory, load
 
