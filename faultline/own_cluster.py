@@ -17,6 +17,7 @@ from faultline.api import Cluster
 from faultline.tasks.command import Error
 from provision import own_namespaces, system_programs
 from provision.connect import placement
+from provision.exit_codes import UsageError
 
 ENDING = (signal.SIGINT, signal.SIGTERM)
 
@@ -29,8 +30,13 @@ def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 
 
 
 def enter_place_of_hosts() -> None:
-    """Continue in an ordinary user's own namespaces, if new clusters will be there."""
-    if os.geteuid() != 0 and system_programs.is_linux() and not placement.obstacle():
+    """Continue in an ordinary user's own namespaces, if new clusters will be there.
+
+    Raises UsageError if this machine can have no hosts.
+    """
+    if not system_programs.is_linux():
+        raise UsageError(system_programs.NEEDS_LINUX)
+    if os.geteuid() != 0 and not placement.obstacle():
         own_namespaces.enter_unless_root()
 
 

@@ -83,6 +83,7 @@ CONDA_REDIS = (
     "get a Redis by `micromamba create -y -p DIR -c conda-forge redis-server`, and name it in the"
     ' inventory: [redis] server = "DIR/bin/redis-server"'
 )
+NEEDS_LINUX = "hosts on this machine need Linux: use a container, or hosts over SSH (docs/hosts.md)"
 
 
 def is_linux() -> bool:
@@ -242,6 +243,9 @@ def main() -> int:
         help="only print the path of Python 3.11 or later",
     )
     options = parser.parse_args()
+    if not is_linux():
+        print(NEEDS_LINUX)
+        return 1
     one_user = not _output(f"{NOBODY} echo yes")
     python = python_word(map(shlex.quote, own_python(one_user)))
     if options.python:

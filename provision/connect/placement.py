@@ -45,10 +45,7 @@ def placed(inventory: Inventory) -> Inventory:
     if wanted == "ssh":
         return inventory
     if not system_programs.is_linux():
-        raise UsageError(
-            f'{inventory.path}: hosts on this machine need Linux: use connection = "ssh", or a'
-            " container (docs/hosts.md)"
-        )
+        raise UsageError(f"{inventory.path}: {system_programs.NEEDS_LINUX}")
     if "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or ""):
         raise UsageError(
             f"{inventory.path}: hosts need glibc, and this system has musl, as Alpine does: use one"
