@@ -20,9 +20,11 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
         words = [f"word{number}" for number in range(VOCABULARY)]
         weights = [1 / (number + 1) for number in range(VOCABULARY)]
         lines = [" ".join(rng.choices(words, weights, k=LINE_WORDS)) for _ in range(LINES)]
-        block = "\n".join(lines).encode()
         folder.mkdir()
         for number, size in enumerate(sizes):
+            # Each begins at another line: else one file counted in place of another looks right.
+            first = number % LINES
+            block = "\n".join([*lines[first:], *lines[:first]]).encode()
             remaining = int(megabytes * 1e6 * size / sum(sizes))
             with (folder / f"{number:07}.txt").open("wb") as file:
                 while remaining > 0:

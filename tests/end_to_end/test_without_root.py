@@ -129,7 +129,7 @@ def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
 
 
 def test_a_user_who_can_make_no_namespaces_gets_plain_processes(student: Student) -> None:
-    slow = ".venv/bin/fab slow-worker --cpu 50"
+    slow = ".venv/bin/fab slow-worker --cpu 50; .venv/bin/fab restore-worker"
     printed = student.types(f"scripts/quickstart; {slow}", place=ELSEWHERE)
     assert "hosts are plain processes on 127." in printed
     assert "recounted serially" in printed
