@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from itertools import accumulate
 from pathlib import Path
 
 #: The block that files repeat: lines, words a line, and different words.
@@ -20,11 +21,13 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
         words = [f"word{number}" for number in range(VOCABULARY)]
         weights = [1 / (number + 1) for number in range(VOCABULARY)]
         lines = [" ".join(rng.choices(words, weights, k=LINE_WORDS)) for _ in range(LINES)]
+        twice = memoryview("".join(f"{line}\n" for line in lines * 2).encode())
+        starts = [0, *accumulate(len(line) + 1 for line in lines)]
         folder.mkdir()
         for number, size in enumerate(sizes):
             # Each begins at another line: else one file counted in place of another looks right.
-            first = number % LINES
-            block = "\n".join([*lines[first:], *lines[:first]]).encode()
+            first = starts[number % LINES]
+            block = twice[first : first + starts[-1]]
             remaining = int(megabytes * 1e6 * size / sum(sizes))
             with (folder / f"{number:07}.txt").open("wb") as file:
                 while remaining > 0:
