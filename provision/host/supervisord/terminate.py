@@ -33,8 +33,7 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
                 commands[int(name)] = command  # out of sight while it changes its user
                 continue
             with acting_as(owner) if owner.st_uid in uids else contextlib.nullcontext():
-                directory = os.readlink(f"/proc/{name}/cwd").removesuffix(" (deleted)")
-                is_inside = f"{directory}/".startswith(f"{folder}/")
+                is_inside = works_inside(name, folder)
                 if owner.st_uid not in uids:
                     is_ours = is_inside and is_named
                 elif is_inside:
@@ -44,6 +43,17 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
             if is_ours:
                 commands[int(name)] = command
     return commands
+
+
+def works_inside(pid: str, folder: str) -> bool:
+    """Return True if a process works in the folder, also by another path: a link, or a chroot's."""
+    directory = os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
+    if f"{directory}/".startswith(f"{folder}/"):
+        return True
+    # Programs start at most two levels below the folder.
+    with contextlib.suppress(OSError):
+        return any(os.path.samefile(f"/proc/{pid}/cwd{'/..' * n}", folder) for n in range(3))
+    return False
 
 
 def read(pid: str, name: str) -> str:
