@@ -2,37 +2,25 @@
 
 from __future__ import annotations
 
-import json
 import os
-import re
-import subprocess
 import sys
-import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
 
 from faultline import command_process, host_network
-from faultline.tasks.command import Answer, Command, Error
-from faultline.tasks.faults import FaultCommands
-from faultline.tasks.hosts import HostCommands
-from faultline.tasks.jobs import JobCommands
-from faultline.tasks.results import ResultCommands
-from faultline.tasks.studies import StudyCommands
-from provision.build.cache import IN_CHECKOUT, PACKAGES
+from faultline.core_cluster import CoreCluster
+from faultline.studies import StudyCommands
+from faultline.tasks.command import Error
+from provision import output
+from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
-from provision.named_inventory import open_inventory
-from wc.core.links import without_secret
-
-_START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
-#: Runs a command in a process of its own, without a shell's search for the program.
-PROGRAM = (sys.executable, "-P", "-c", f"{_START}; program.main()")
 
 
-class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCommands):
+class Cluster(CoreCluster, StudyCommands):
     """The cluster of an inventory file, by default the one that `fab` takes.
 
     Each command is a method, and each option a parameter: `slow_worker(cpu=50, for_="2m")`. It
@@ -40,14 +28,10 @@ class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCom
     not 0. `with` ends a fault with the block: `with cluster.partition(isolate="h3"): ...`.
     """
 
-    def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
-        self._environment = {"FAULTLINE_INVENTORY": os.path.abspath(inventory)} if inventory else {}
-
     @cached_property
     def _inventory(self) -> Inventory:
         try:
-            path = self._environment.get("FAULTLINE_INVENTORY")
-            return open_inventory(path, reaches_hosts=False)
+            return self._open(reaches_hosts=False)
         except CommandError as error:
             raise Error(str(error)) from None
 
@@ -90,43 +74,8 @@ class Cluster(HostCommands, JobCommands, ResultCommands, FaultCommands, StudyCom
                 ) from None
             yield
 
-    def run(self, *words: str, codes: Sequence[int] = (0,), timeout: float | None = None) -> Answer:
-        """Run a command as typed after `fab`, and return the object that it prints with `--json`.
 
-        Raises Error unless it exits with one of ``codes`` within ``timeout`` seconds.
-        """
-        environment = os.environ | self._environment
-        with command_process.begin(words, environment) or subprocess.Popen(
-            [*PROGRAM, *words, "--json"],
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        ) as process:
-            try:
-                printed, messages = process.communicate(timeout=timeout)
-            except BaseException as error:
-                process.terminate()  # like Ctrl-C, which it may have had: it cleans up on hosts
-                process.wait()
-                if isinstance(error, subprocess.TimeoutExpired):
-                    raise Error(f"{words[0]}: no end after {timeout:g} s") from None
-                raise
-        lines = printed.splitlines()
-        answer: Answer = json.loads(lines[-1]) if lines else {}
-        if process.returncode not in codes:
-            steps = re.compile(r"^changed .*\n", re.MULTILINE)  # of provision and destroy
-            reason = steps.sub("", messages).strip()[-2000:] or f"exit code {process.returncode}"
-            line = re.sub(r"https?://\S+", lambda link: without_secret(link[0]), " ".join(words))
-            typed = textwrap.shorten(line, 500)  # it may name thousands of files
-            raise Error(f"{typed}: {reason}", process.returncode, answer)
-        return answer
-
-
-def commands_of(group: type) -> list[Command]:
-    """Return the commands that a base class of `Cluster` declares, in their order."""
-    return [method.command for method in vars(group).values() if hasattr(method, "command")]
-
-
-#: All commands by name.
-COMMANDS = {command.name: command for group in Cluster.__bases__ for command in commands_of(group)}
+#: The classes that declare commands, and all commands by name.
+GROUPS, COMMANDS = (*CoreCluster.__bases__, StudyCommands), Cluster.commands()
+if not IN_CHECKOUT:
+    output.Program.called("faultline", COMMANDS)

@@ -18,7 +18,7 @@ from contextlib import closing, contextmanager, suppress
 from http.client import HTTPException
 from importlib import import_module
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from xmlrpc.client import Error, ServerProxy
 
 import psutil
@@ -28,6 +28,9 @@ from supervisor.xmlrpc import SupervisorTransport  # type: ignore[import-untyped
 
 from wc.cli import fork_client
 from wc.core.versions import controller_mismatch
+
+if TYPE_CHECKING:  # a host of an earlier version lacks it
+    from wc.core.records import HostState, JobFacts, Snapshot
 
 #: Least time between two readings of a running job, and the age of the oldest fault that is told.
 BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
@@ -64,7 +67,7 @@ class Observer:
         self._starts: deque[str] = deque(maxlen=STARTS)
         self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
 
-    def snapshot(self) -> dict[str, Any]:
+    def snapshot(self) -> "Snapshot":
         request, processes, state = self._request, self._processes(), self._state()
         again_at = time.time() + BETWEEN_SECONDS
         with self._as_worker():
@@ -127,10 +130,9 @@ class Observer:
         cpu = round(100 * (seconds - before[1]) / (now - before[0]), 1) if before else None
         return {"cpu": cpu, "cpu_seconds": round(seconds, 2), "memory": memory}
 
-    def _state(self) -> dict[str, Any]:
-        """Return the answer of `python -m wc state`."""
+    def _state(self) -> "HostState":
         if not self._request.counting:
-            return {"job": None}
+            return {"reachable": False, "job": None}
         path = self._folder / "etc/wc.json"
         try:
             if mismatch := controller_mismatch():
@@ -138,11 +140,11 @@ class Observer:
             with self._as_worker():
                 # The fork server saves the import of Redis' client, which pays only if repeated.
                 if not self._request.every and (line := self._ask_fork_server(path)):
-                    return dict(json.loads(line))
+                    return cast("HostState", json.loads(line))
                 config = import_module("wc.core.config").load(path)
                 status = import_module("wc.cli.host_status").status
                 with closing(import_module("wc.backends.modes").own_replica(config)) as replica:
-                    return dict(status(config, replica, self._request.job))
+                    return cast("HostState", status(config, replica, self._request.job))
         except Exception as error:  # still show the host's processes: they tell what is wrong
             return {"reachable": False, "error": str(error), "job": None}
 
@@ -177,7 +179,7 @@ class Observer:
             return dict(import_module("wc.core.work_log").read(self._folder / "jobs"))
         return None
 
-    def _row(self, job: dict[str, Any] | None) -> dict[str, Any]:
+    def _row(self, job: "JobFacts | None") -> dict[str, Any]:
         """Return the driver's latest measurement of a job (wc/stream/recorder.py), or {}."""
         if job is None or job["published"]:
             return {}

@@ -13,7 +13,7 @@ from typing import Any
 
 import toml
 
-from faultline.api import Cluster
+from faultline.core_cluster import CoreCluster
 from faultline.tasks.command import Error
 from provision import own_namespaces, system_programs
 from provision.connect import placement
@@ -49,7 +49,7 @@ def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[Path]:
         runs = {"folder": f"{folder}/runs"}
         write_inventory(inventory, name, {"runs": runs, **tables})
         try:
-            Cluster(inventory).provision()
+            CoreCluster(inventory).provision()
             yield inventory
         finally:
             destroy(inventory, name)
@@ -59,7 +59,7 @@ def destroy(inventory: Path, name: str) -> None:
     """Destroy the cluster, and ignore SIGINT and SIGTERM meanwhile."""
     handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
     try:
-        Cluster(inventory).destroy(yes=True)
+        CoreCluster(inventory).destroy(yes=True)
     except Error as error:
         sys.stderr.write(f"cluster {name} stays: {error}\n")
     finally:

@@ -6,51 +6,29 @@ one exits with code 2, as for other wrong usage, prints a suggestion, and a JSON
 
 from __future__ import annotations
 
-import difflib
 import inspect
 import os
-import re
-import shlex
 import sys
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from inspect import Parameter, Signature
-from typing import Any
 
-from fabric import Config, Executor, main, task  # type: ignore[import-untyped]
+from fabric import Config, Executor, main  # type: ignore[import-untyped]
 from invoke.collection import Collection
 from invoke.exceptions import Exit, ParseError
 from invoke.parser.context import ParserContext
+from invoke.parser.parser import Parser
 
-from faultline.api import COMMANDS, Cluster, commands_of
-from faultline.tasks.command import Command, value_of
+from faultline.api import COMMANDS, GROUPS
+from faultline.command_line import marked, task_of
+from faultline.core_cluster import commands_of
+from faultline.tasks.options import flag, kind_of
+from faultline.usage_errors import explain
 from provision import output
 from provision.build.cache import DATA, IN_CHECKOUT, version
 from provision.exit_codes import UsageError, exit_code
 from provision.output import exit_on_broken_pipe, with_program_name
 
-INVENTORY = (
-    "inventory file (default: $FAULTLINE_INVENTORY, else ./inventory.toml, else the one installed"
-    " with faultline)"
-)
-JSON = "print one JSON object on standard output, messages on standard error"
-#: The kind that invoke expects of each option's parameter.
-ANY = Parameter.POSITIONAL_OR_KEYWORD
-#: Options that name what a command is about, and options for the same thing in other commands.
-SELECTORS = ("--job", "--host", "--run", "--name")
-SYNONYMS = {
-    "--job": "--name", "--name": "--job", "--for": "--duration",
-    "--host": "--limit", "--hosts": "--limit",
-}  # fmt: skip
-#: The option that a word without one most likely belongs to, by command.
-MEANT = {
-    "partition": "--isolate", "count": "--words", "heal": "--only", "crash-worker": "--at",
-    "start-job": "--input", "stream": "--input", "retract": "--input",
-    "provision": "--limit", "destroy": "--limit",
-}  # fmt: skip
-#: The same for a number, in this order.
-NUMBERS = ("--cpu", "--worker", "--for", "--limit")
 FIRST_COMMANDS = """\
 Break a cluster on purpose, and see its counts stay exact:
   fab provision             make three hosts
@@ -60,12 +38,6 @@ Break a cluster on purpose, and see its counts stay exact:
   fab heal                  connect it again
   fab read-repair           make the replicas equal
 """
-#: Fabric's own options that look like ours, and would have no effect.
-NOT_OURS = ("hosts", "dry")
-#: Mark before an option's value that begins with a hyphen. No command line can contain it.
-VALUE = "\0"
-UNKNOWN = re.compile(r"No idea what '(.*)' is!")
-WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
 
 class Program(main.Fab):  # type: ignore[misc]
@@ -75,57 +47,46 @@ class Program(main.Fab):  # type: ignore[misc]
         with self._usage_errors():
             super().parse_core_args()
 
-    def _make_parser(self) -> Any:
-        # invoke tells the options' texts once, so there can be only one parser.
-        parser = super()._make_parser()
-        words = self._words(parser.contexts.values())
+    def parse_tasks(self) -> None:
+        # After a command, only `--help` is not the command's own option.
+        help = next(argument for argument in self.core_args() if argument.name == "help")
+        self.parser = Parser(self.collection.to_contexts(), ParserContext(args=[help]))
+        typed = self.argv[1:]
+        end = typed.index("--") if "--" in typed else len(typed)
+        words = marked(typed[end - len(self.core.unparsed) :], self.parser.contexts.values())
         if words[1:2] in (["--help"], ["-h"]):
-            # invoke would take it for the value of an option that needs no name.
-            self.args.help.value = words[0]
-            words = []
+            # Invoke would take it for the value of an option that needs no name.
+            self.args.help.value, words = words[0], []
         elif words[:1] == ["help"]:
             self.args.help.set_value(words[1] if words[1:] else True, cast=False)
             words = []
-        self.core.unparsed = words
-        # After a command, only `--help` is not the command's own option.
-        help = next(argument for argument in self.core_args() if argument.name == "help")
-        parser.initial = ParserContext(args=[help])
-        return parser
-
-    def parse_tasks(self) -> None:
         with self._usage_errors():
-            for name in NOT_OURS:
-                if self.args[name].value:
-                    raise ParseError(f"No idea what '--{name}' is!")
-            super().parse_tasks()
+            self.tasks = self.parser.parse_argv(words)
+            self.core.remainder = self.tasks.remainder
+            if asked := self.tasks.pop(0).args["help"].value:
+                self.args.help.set_value(asked, cast=False)
+            for task in self.tasks:
+                if task.name in COMMANDS:
+                    self._pass_on_hosts(task)
         if "--json" in self.argv and len(self.tasks) > 1:
-            names = " and ".join(task.name for task in self.tasks)
+            names = " and ".join(str(task.name) for task in self.tasks)
             raise Exit(code=_refuse(f"--json is for one command, not {names}", as_json=True))
 
-    def _words(self, contexts: Iterable[ParserContext]) -> list[str]:
-        """Return the command line from the first command on, with marked values.
-
-        invoke would take the value of `--word=--json` for an option, and `--word --` for the end.
-        """
-        flags = [item for context in contexts for item in context.flags.items()]
-        with_value = {name for name, argument in flags if argument.takes_value}
-        typed = self.argv[1:]
-        end = typed.index("--") if "--" in typed else len(typed)
-        typed = typed[end - len(self.core.unparsed) :]
-        if typed[:1] == ["exec"]:
-            self.core.remainder = ""
-            return _with_one_command_line(typed, with_value)
-        words: list[str] = []
-        for word in typed:
-            name, equals, value = word.partition("=")
-            if word == "--" and words and words[-1] in with_value:
-                words.append(f"{VALUE}{word}")
-                self.core.remainder = ""
-            elif name in with_value and equals and value.startswith("-"):
-                words.append(f"{name}={VALUE}{value}")
-            else:
-                words.append(word)
-        return words
+    def _pass_on_hosts(self, task: ParserContext) -> None:
+        """Give the hosts of Fabric's -H to a command of ours. Raises ParseError if it takes none,
+        and for Fabric's --dry, which would have no effect."""
+        if self.args.dry.value:
+            raise ParseError("No idea what '--dry' is!", task)
+        if (hosts := self.args.hosts.value) is None:
+            return
+        options = COMMANDS[str(task.name)].parameters
+        limits = "limit" in options and kind_of(options["limit"]).name == "HOSTS"
+        name = "limit" if limits else "host"
+        if name not in options:
+            raise ParseError(f"-H: {task.name} cannot be limited to some hosts", task)
+        if task.args[name].value is not None:
+            raise ParseError(f"-H and --{name} exclude each other: choose one", task)
+        task.args[name].value = hosts
 
     def parse_cleanup(self) -> None:
         with self._usage_errors():
@@ -137,7 +98,7 @@ class Program(main.Fab):  # type: ignore[misc]
     def print_help(self) -> None:
         """Print the first commands to type, and the names of all by group, on one screen."""
         print(with_program_name(FIRST_COMMANDS))
-        for group in Cluster.__bases__:
+        for group in GROUPS:
             names = " ".join(command.name for command in commands_of(group))
             print(_filled(f"{group.__doc__}: {names}", "  "))
         print(f"\n{self.binary} -l describes all commands, {self.binary} help NAME one.")
@@ -148,23 +109,23 @@ class Program(main.Fab):  # type: ignore[misc]
             super().print_task_help(name)
             return
         command = COMMANDS[name]
-        kinds = {p.name.strip("_").replace("_", "-"): value_of(p).name for p in command.parameters}
-        kinds["inventory"] = "PATH"
+        kinds = {flag(option): kind_of(option).name for option in command.parameters.values()}
+        kinds["--inventory"] = "PATH"
         print(f"Usage: {self.binary} {name} [--options]\n")
         for paragraph in inspect.cleandoc(with_program_name(command.doc)).split("\n\n"):
             print(paragraph if paragraph.startswith("Example") else _filled(paragraph), end="\n\n")
         rows = []
-        for flag, text in self.parser.contexts[name].help_tuples():
-            option, has_value, _ = flag.removeprefix("--").partition("=")
+        for usage, text in self.parser.contexts[name].help_tuples():
+            option, has_value, _ = usage.partition("=")
             rows.append(
-                (f"--{option}={kinds[option] or option.upper()}" if has_value else flag, text)
+                (f"{option}={kinds[option] or option[2:].upper()}" if has_value else usage, text)
             )
         print("Options:")
         self.print_columns(rows)
 
     def list_flat(self) -> None:
         """Print the commands by group, a line each."""
-        for group in Cluster.__bases__:
+        for group in GROUPS:
             print(f"{group.__doc__}:")
             for command in commands_of(group):
                 summary, *_ = command.doc.splitlines()
@@ -184,23 +145,6 @@ def _filled(text: str, indent: str = "") -> str:
     return textwrap.fill(text, 79, subsequent_indent=indent, break_on_hyphens=False)
 
 
-def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
-    """Return the words of `fab exec` with the program and its arguments as one option's value.
-
-    A command line in quotes stays as it is, and more options may follow it.
-    """
-    begin = 1
-    while begin < len(typed) and typed[begin].startswith("-") and typed[begin] != "--":
-        begin += 2 if typed[begin] in with_value else 1
-    options, program = typed[:begin], typed[begin:]
-    if program[:1] == ["--"]:
-        program = program[1:]
-    elif program and " " in program[0]:
-        return typed
-    line = program[0] if len(program) == 1 else shlex.join(program)
-    return [*options, *[f"--command={VALUE}{line}"] * bool(program)]
-
-
 def _refuse(message: str, *, as_json: bool) -> int:
     def refuse() -> int:
         raise UsageError(message)
@@ -208,93 +152,9 @@ def _refuse(message: str, *, as_json: bool) -> int:
     return exit_code(refuse, as_json=as_json)
 
 
-def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
-    """Explain the error in a command line, and suggest what to do."""
-    text, context = str(error), error.context
-    task = context.name if context and context.name else ""
-    if match := WITHOUT_VALUE.search(text):
-        text = f"--{match[1]} needs a value"
-    elif match := UNKNOWN.search(text):
-        text = _unknown(match[1], argv, task, _options(context), list(tasks))
-    return f"{text.rstrip('!.')}; see: {f'fab --help {task}' if task else 'fab -l'}"
-
-
-def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: list[str]) -> str:
-    previous = argv[argv.index(word) - 1] if word in argv[1:] else ""
-    if previous.startswith("--") and [a.partition("=")[0] for a in argv].count(previous) > 1:
-        return f"{previous} is given twice"
-    if previous == task and task in MEANT and not word.startswith("-"):
-        option = "--for" if task == "partition" and word[:1].isdigit() else MEANT[task]
-        return f"{word}: {task} takes options only, such as {option} {shlex.quote(word)}"
-    if os.path.exists(word) or "/" in word:
-        return (
-            f"{word}: a file too many: the shell has expanded a glob, or a name has a blank; "
-            "put quotes around it, --input '/path/*.txt'"
-        )
-    if word.startswith("-"):
-        synonym = SYNONYMS.get(word.partition("=")[0], "")
-        meant = f", did you mean {synonym}?" if synonym in options else _close(word, options)
-        return f"{word}: no such option{meant}"
-    similar = _close(word, tasks)
-    if not task or similar:
-        return f"{word}: no such command{similar}"
-    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
-    option = next((name for name in likely if name in options), "")
-    return f"{word}: {task} takes options only{option and f', such as {option} {word}'}"
-
-
-def _options(context: ParserContext | None) -> list[str]:
-    return [] if context is None else [name for name in context.flag_names() if len(name) > 2]
-
-
-def _close(word: str, names: Iterable[str]) -> str:
-    similar = difflib.get_close_matches(word.partition("=")[0], list(names), n=2, cutoff=0.7)
-    return f", did you mean {' or '.join(similar)}?" if similar else ""
-
-
 def commands() -> Collection:
     """Return every command of `faultline.Cluster` as a task of Fabric."""
-    return Collection(*map(_task, COMMANDS.values()))
-
-
-def _task(command: Command) -> Any:
-    options = {option.name: option for option in command.parameters}
-    common = {"inventory": INVENTORY, "json": JSON} if command.cluster else {"json": JSON}
-    help = {name: option.annotation.__metadata__[-1] for name, option in options.items()} | common
-    defaults = {name: option.default for name, option in options.items()}
-    defaults |= {"inventory": None} if command.cluster else {}
-    defaults["json"] = False
-
-    def run(_: object, **marked: Any) -> None:
-        typed = {name: _unmarked(value) for name, value in marked.items()}
-        if code := exit_code(lambda: command(typed), as_json=typed["json"]):
-            raise Exit(code=code)
-
-    # invoke reads a task's options from its signature, and passes their values as typed.
-    typed = [Parameter(name, ANY, default=_typed(value)) for name, value in defaults.items()]
-    run.__signature__ = Signature([Parameter("c", ANY), *typed])  # type: ignore[attr-defined]
-    run.__doc__ = with_program_name(command.doc)
-    # No one-letter options: invoke would choose other letters for each command.
-    declare = task(
-        name=command.name,
-        help={name: with_program_name(text) for name, text in help.items()},
-        iterable=[name for name, value in defaults.items() if value == ()],
-        positional=[name for name, option in options.items() if option.kind is ANY],
-        auto_shortflags=False,
-    )
-    return declare(run)
-
-
-def _unmarked(value: Any) -> Any:
-    if isinstance(value, list):
-        return [_unmarked(item) for item in value]
-    return value.removeprefix(VALUE) if isinstance(value, str) else value
-
-
-def _typed(default: Any) -> Any:
-    if default == ():
-        return None
-    return default if default is None or isinstance(default, bool) else str(default)
+    return Collection(*map(task_of, COMMANDS.values()))
 
 
 def _prepare() -> None:

@@ -46,7 +46,8 @@ class SessionCluster:
         self._verdicts = []
         with plain_errors():
             self.cluster.heal(all=True)
-            self.cluster.restart(empty=True)
+            if self._inventory.programs:
+                self.cluster.restart(empty=True)
             if self._inventory.cluster.counting:
                 self.cluster.wait_ready()
         self._began = time.time()

@@ -11,7 +11,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from provision.output import print_json, print_text, with_program_name
 
@@ -28,6 +29,9 @@ class CommandError(Exception):
     kind = "error"
     code = UNKNOWN
 
+    def answer_of_json(self) -> dict[str, dict[str, str]]:
+        return {"error": {"kind": self.kind, "message": with_program_name(str(self))}}
+
 
 class UsageError(CommandError):
     """Wrong usage: an option, or the inventory."""
@@ -43,10 +47,17 @@ class Declined(CommandError):
 
 
 class Interrupted(CommandError):
-    """Ctrl-C, with a message of the command's own."""
+    """Ctrl-C, perhaps with a message of the command's own."""
 
     kind = "interrupted"
     code = INTERRUPTED
+
+    def __init__(self, message: str = "interrupted: run it again to finish") -> None:
+        super().__init__(message)
+
+
+class Unexpected(CommandError):
+    kind = "unexpected"
 
 
 class _Interrupt:
@@ -78,33 +89,42 @@ class _Interrupt:
 _interrupt = _Interrupt()
 
 
-def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
-    """Run a command and return its exit code, or that of its error.
-
-    The error's message goes to standard error. With `as_json` standard output is one JSON object on
-    errors too: {"error": {"kind", "message"}}. FAULTLINE_DEBUG=1 shows the traceback of an
-    unexpected error. SIGTERM is handled as Ctrl-C is: its default action would leave running what
-    the command has begun on hosts.
-    """
+def handle_interruptions() -> None:
+    """Handle SIGTERM as Ctrl-C: its default action would leave running what has begun on hosts."""
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, _interrupt)
         if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
             signal.signal(signal.SIGINT, _interrupt)
         sys.unraisablehook = _interrupt.raise_again
+
+
+@contextmanager
+def expected() -> Iterator[None]:
+    """Turn every error into a CommandError, unless FAULTLINE_DEBUG=1 asks for its traceback."""
     try:
-        code = command()
-        sys.stdout.flush()
-        return code
-    except CommandError as error:
-        kind, message, code = error.kind, str(error), error.code
-    except KeyboardInterrupt:
-        kind, message, code = "interrupted", "interrupted: run it again to finish", INTERRUPTED
+        yield
     except Exception as error:
-        if os.environ.get("FAULTLINE_DEBUG") == "1":
+        if isinstance(error, CommandError) or os.environ.get("FAULTLINE_DEBUG") == "1":
             raise
         message = f"{type(error).__name__}: {error} (FAULTLINE_DEBUG=1 shows where)"
-        kind, code = "unexpected", UNKNOWN
-    print_text(message, sys.stderr)
+        raise Unexpected(message) from error
+
+
+def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
+    """Run a command and return its exit code, or that of its error.
+
+    The error's message goes to standard error. With `as_json` standard output is one JSON object on
+    errors too: {"error": {"kind", "message"}}.
+    """
+    handle_interruptions()
+    try:
+        with expected():
+            code = command()
+            sys.stdout.flush()
+        return code
+    except (CommandError, KeyboardInterrupt) as raised:
+        error = raised if isinstance(raised, CommandError) else Interrupted()
+    print_text(str(error), sys.stderr)
     if as_json:
-        print_json({"error": {"kind": kind, "message": with_program_name(message)}})
-    return code
+        print_json(error.answer_of_json())
+    return error.code

@@ -1,9 +1,9 @@
-"""Find and load the inventory of a command. Separate from `provision.commands`, which imports
-more."""
+"""Find and load the inventory of a command, and the hosts that its options name."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from provision import own_namespaces
@@ -11,8 +11,8 @@ from provision.build.cache import DATA
 from provision.connect.factory import abilities
 from provision.connect.placement import placed
 from provision.exit_codes import UsageError
-from provision.inventory.model import Inventory, load
-from provision.inventory.units import Typed
+from provision.inventory.model import Host, Inventory, load
+from provision.inventory.units import Listed, Typed, listed
 
 
 def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:
@@ -33,3 +33,42 @@ def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:
             " and without root you are the only one: remove the key, or use sudo"
         )
     return inventory
+
+
+def named_hosts(
+    inventory: Inventory, option: str, given: Listed, allowed: Sequence[Host] | None = None
+) -> list[Host]:
+    """Return the hosts that an option names, in the inventory's order; without it, all that are
+    allowed. Raises UsageError."""
+    allowed = inventory.hosts if allowed is None else allowed
+    if given is None:
+        return list(allowed)
+    try:
+        named = {inventory.host(name) for name in listed(given) if name}
+    except KeyError as error:
+        raise UsageError(f"{option}: {error.args[0]}") from None
+    if not named:
+        raise UsageError(f"{option}: allowed is one host name or more, separated by commas")
+    if others := sorted(host.name for host in named.difference(allowed)):
+        names = ", ".join(host.name for host in allowed) or "none"
+        raise UsageError(f"{option} {','.join(others)}: allowed are {names}")
+    return [host for host in allowed if host in named]
+
+
+def named_host(
+    inventory: Inventory, option: str, given: Listed, allowed: Sequence[Host] | None = None
+) -> Host:
+    """Return the one host that an option names; without it, the first. Raises UsageError."""
+    first, *more = named_hosts(inventory, option, given, allowed)
+    if more and given is not None:
+        raise UsageError(f"{option} {','.join(listed(given))}: allowed is one host")
+    return first
+
+
+def require_counting(inventory: Inventory) -> None:
+    """Raise UsageError if the cluster has nothing but the user's own programs."""
+    if not inventory.cluster.counting:
+        raise UsageError(
+            f"{inventory.path}: [cluster] counting = false: this cluster has no Redis and no"
+            " workers, only your programs"
+        )

@@ -2,7 +2,6 @@
 
 On a terminal each host has a live line. Above it is a table of steps with the hosts side by side,
 or else a line for each change; elsewhere there are only these lines, plain.
-With `--json` standard output has the JSON object alone, and all of this goes to standard error.
 """
 
 from __future__ import annotations
@@ -11,6 +10,8 @@ import threading
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
+from io import StringIO
+from typing import NotRequired, TextIO, TypedDict
 
 from rich.console import Console, Group, RenderableType
 from rich.live import Live
@@ -18,7 +19,8 @@ from rich.markup import escape
 from rich.progress import Progress, SpinnerColumn, TaskID, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from provision.output import print_json, with_program_name
+from provision.output import with_program_name
+from provision.result import Result, reasons
 
 STYLES = {
     "note": "yellow",
@@ -31,6 +33,18 @@ STYLES = {
 FEW_CHANGES = 9
 #: Characters that a table of steps needs for their names, and for each host.
 STEP_WIDTH, HOST_WIDTH = 18, 12
+
+
+class HostRecap(TypedDict):
+    ok: int
+    changed: int
+    failed: int
+    error: NotRequired[str]
+
+
+class Recap(TypedDict):
+    hosts: dict[str, HostRecap]
+    notes: NotRequired[list[str]]
 
 
 @dataclass
@@ -46,14 +60,16 @@ class Tally:
         self.failed += 1
         self.error = self.error or str(error)
 
+    def figures(self) -> HostRecap:
+        counts = HostRecap(ok=self.ok, changed=self.changed, failed=self.failed)
+        return counts | {"error": self.error} if self.error else counts
+
 
 class Reporter:
-    """Shows events of several hosts at once. A context manager; safe for threads."""
+    """Shows events of several hosts at once, on ``out``. A context manager; safe for threads."""
 
-    def __init__(
-        self, hosts: Iterable[str], *, to_stderr: bool = False, by_step: bool = False
-    ) -> None:
-        self.console = Console(stderr=to_stderr, highlight=False, soft_wrap=True)
+    def __init__(self, hosts: Iterable[str], out: TextIO | None, *, by_step: bool = False) -> None:
+        self.console = Console(file=out or StringIO(), highlight=False, soft_wrap=True)
         self._lock = threading.Lock()
         self._progress: Progress | None = None
         self._rows: dict[str, TaskID] = {}
@@ -134,8 +150,8 @@ class Reporter:
         with self._lock:
             self.console.print(f"[yellow]note    [/] {escape(with_program_name(text))}")
 
-    def recap(self, tallies: dict[str, Tally]) -> None:
-        """Print one line for each host, in the form of Ansible's recap."""
+    def recap(self, tallies: dict[str, Tally]) -> Result[Recap]:
+        """Show one line for each host, in the form of Ansible's recap, and return the same."""
         width = max((len(name) for name in tallies), default=0)
         for name, tally in tallies.items():
             style = "failed" if tally.failed else "changed" if tally.changed else "ok"
@@ -143,13 +159,6 @@ class Reporter:
                 f"[{STYLES[style]}]{name:{width}}[/]  ok={tally.ok:<3} changed={tally.changed:<3}"
                 f" failed={tally.failed}"
             )
-
-
-def print_recap(tallies: dict[str, Tally], notes: list[str]) -> None:
-    """Print the recap as one JSON object on standard output; it has "notes" if there are any."""
-    hosts = {
-        name: {"ok": tally.ok, "changed": tally.changed, "failed": tally.failed}
-        | ({"error": tally.error} if tally.error else {})
-        for name, tally in tallies.items()
-    }
-    print_json({"hosts": hosts} | ({"notes": notes} if notes else {}))
+        answer = Recap(hosts={name: tally.figures() for name, tally in tallies.items()})
+        errors = {name: tally.error or "failed" for name, tally in tallies.items() if tally.failed}
+        return Result(answer | {"notes": self.notes} if self.notes else answer, (), reasons(errors))

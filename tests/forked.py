@@ -21,8 +21,8 @@ _context.set_forkserver_preload(
         __name__,
         *("fabric.main", "faultline.program"),
         *(
-            f"faultline.control.commands.{name}"
-            for name in ("jobs", "results", "status", "map_reduce")
+            f"faultline.control.operations.{name}"
+            for name in ("revising", "verify", "repair", "status", "map_reduce")
         ),
         *("provision.commands", "faultline.faults.commands"),
         *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),

@@ -1,27 +1,22 @@
-"""`fab chaos` and `fab check`: arguments as typed in, an exit code out.
-
-1: a checker found an error; 2: the verdict is unknown.
-"""
+"""The operations of `chaos` and `check`."""
 
 from __future__ import annotations
 
 import json
 import secrets
-import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 from faultline.chaos import checkers, scenario
 from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.run import Run
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario, Step
 from faultline.control.formats import plural
-from faultline.control.progress_bar import show_activity
 from faultline.control.runs.folder import HISTORY, VERDICT, RunError, RunFolders
 from faultline.control.runs.folder import Run as RecordedRun
 from faultline.experiments import text
@@ -32,14 +27,12 @@ from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from provision.build.cache import version
 from provision.connect.factory import abilities
-from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
+from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
-from provision.inventory.units import Typed, count, duration, one_of
-from provision.named_inventory import open_inventory
-from provision.output import print_answer, print_json, print_text
+from provision.inventory.units import Typed, one_of
+from provision.result import Listener, Result
 from provision.text_file import read_text
 
-EXIT = {checkers.VALID: DONE, checkers.INVALID: FAILED, history.UNKNOWN: UNKNOWN}
 SCENARIO, SMALLEST = "scenario.toml", "smallest.toml"
 SCENARIOS = Path(__file__).with_name("scenarios")
 #: Size of the generated text of each workload: megabytes and files.
@@ -48,40 +41,40 @@ TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30)}
 SHOWN = 5
 
 
+class Judgements(TypedDict):
+    runs: list[dict[str, Any]]
+
+
 def chaos(
-    inventory_path: Typed,
+    inventory: Inventory,
+    listener: Listener,
     *,
-    length: str,
-    seed: Typed,
+    seconds: float,
+    first: int,
     workload: Typed,
-    faults: Typed,
-    interval: str,
-    intensity: str,
-    runs: str,
+    faults: list[str],
+    interval: float,
+    intensity: int,
+    times: int,
     schedule: Typed,
     replay: Typed,
     inputs: Typed,
     no_shrink: bool,
-    as_json: bool,
-) -> int:
-    inventory = open_inventory(inventory_path)
-    first = count().option("--seed", seed) if seed else secrets.randbelow(10**6)
-    times = count(1, 1000).option("--runs", runs)
+) -> Result[Judgements]:
+    """Play ``times`` scenarios, which are drawn by the seeds from ``first`` on, or are written."""
+    inventory_path = str(inventory.path)
     kinds = scenario.faults_of(inventory)
-    if "partition" in (faults or "").split(",") and "partition" not in kinds:
+    if "partition" in faults and "partition" not in kinds:
         raise UsageError(f"--faults partition: {stalls.refusal(inventory)}")
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     draw = partial(
         scenario.draw,
         inventory,
         one_of(*workloads).option("--workload", workload or workloads[0]),
-        [
-            one_of(*kinds).option("--faults", kind)
-            for kind in (faults or ",".join(kinds)).split(",")
-        ],
-        seconds=duration(1, 86400).option("--duration", length),
-        interval=duration(0.1, 3600).option("--interval", interval),
-        intensity=count(1, 8).option("--intensity", intensity),
+        [one_of(*kinds).option("--faults", kind) for kind in faults or kinds],
+        seconds=seconds,
+        interval=interval,
+        intensity=intensity,
     )
     if schedule and replay:
         raise UsageError("--schedule and --replay exclude each other: choose one")
@@ -93,8 +86,8 @@ def chaos(
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(inventory_path, written, schedule or str(replay))
     if not (written or faults) and (reason := stalls.refusal(inventory)):
-        print_text(f"no partitions are drawn: {reason}", sys.stderr)
-    judgements, codes = [], []
+        listener.warn(f"no partitions are drawn: {reason}")
+    judgements = []
     with tempfile.TemporaryDirectory(prefix="faultline-chaos-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)  # the workers read the text
         for number in range(times):
@@ -103,7 +96,7 @@ def chaos(
             if counts and not inputs:
                 megabytes, files = TEXT[plan.workload]
                 pattern = text.make(Path(folder) / plan.workload, megabytes, (1,) * files)
-            with show_activity(0) as show:
+            with listener.activity(0) as show:
                 make_run = partial(
                     Run, inventory_path, inventory, pattern, Path(folder), show,
                     may_change=inputs is None,
@@ -116,17 +109,17 @@ def chaos(
                     smallest = _smallest(plan, play, show)
                     run_folders.write(name, {SMALLEST: smallest.dump()})
                     judged["smallest"] = f"{run_folders.path}/{name}/{SMALLEST}"
-            codes.append(EXIT[judged["verdict"]])
             judgements.append({"run": name, "seed": None if written else first + number, **judged})
-            if not as_json:
-                print_text("\n".join(lines(judgements[-1])))
-    if as_json:
-        print_json({"runs": judgements})
-    return next((code for code in (FAILED, UNKNOWN) if code in codes), DONE)
+            if listener.is_person:
+                listener.say("\n".join(lines(judgements[-1])))
+    bad = [one for one in judgements if one["verdict"] != checkers.VALID]
+    reason = "\n".join(line for one in bad for line in lines(one))
+    is_invalid = any(one["verdict"] == checkers.INVALID for one in bad)
+    return Result(Judgements(runs=judgements), (), reason * is_invalid, reason * (not is_invalid))
 
 
-def check(inventory_path: Typed, name: Typed, *, as_json: bool) -> int:
-    run_folders = RunFolders(open_inventory(inventory_path, reaches_hosts=False).runs.folder)
+def check(inventory: Inventory, name: Typed) -> Result[dict[str, Any]]:
+    run_folders = RunFolders(inventory.runs.folder)
     run = run_folders.find(name) if name else _latest(run_folders)
     recorded = _file(run_folders, run.name, HISTORY)
     if run.facts["kind"] == "history":
@@ -135,8 +128,7 @@ def check(inventory_path: Typed, name: Typed, *, as_json: bool) -> int:
     else:
         judged = _judged(recorded)
         text = "\n".join(lines({"run": run.name, **judged}))
-    print_answer({"run": run.name, **judged}, [text], as_json=as_json)
-    return EXIT[judged["verdict"]]
+    return Result.of_verdict(judged["verdict"], {"run": run.name, **judged}, [text])
 
 
 def _latest(run_folders: RunFolders) -> RecordedRun:

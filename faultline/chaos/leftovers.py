@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Container, Iterable
 
-from faultline.api import Cluster
 from faultline.control.cluster import Answer
+from faultline.core_cluster import CoreCluster
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from provision.exit_codes import CommandError
@@ -15,7 +15,7 @@ from provision.output import print_text
 CHANGED_BEFORE = "was not as it was provisioned before the run, so what faults leave is not seen"
 
 
-def changed_hosts(cluster: Cluster) -> set[str]:
+def changed_hosts(cluster: CoreCluster) -> set[str]:
     """Return the hosts that provisioning would change, with a warning for each."""
     hosts = cluster.run("provision", "--check", codes=(0, 1))["hosts"]
     changed = {name for name, state in hosts.items() if state["changed"]}
@@ -24,7 +24,7 @@ def changed_hosts(cluster: Cluster) -> set[str]:
     return changed
 
 
-def look(cluster: Cluster, history: History, changed_before: Container[str]) -> None:
+def look(cluster: CoreCluster, history: History, changed_before: Container[str]) -> None:
     """Record each host's faults in force, and whether provisioning would change the host."""
     status: Answer = {"hosts": {}, "faults": []}
     try:
@@ -44,7 +44,7 @@ def look(cluster: Cluster, history: History, changed_before: Container[str]) -> 
                 outcome.value.append(f"{name}: is not as it was provisioned")
 
 
-def await_programs(cluster: Cluster, history: History, hosts: Iterable[str]) -> None:
+def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
     """Wait for the user's own programs, and record which are not ready on each of these hosts."""
     answer = cluster.run("wait-ready", codes=(0, 1, 2))
     failed = answer.get("error", {}).get("message")
@@ -57,7 +57,7 @@ def await_programs(cluster: Cluster, history: History, hosts: Iterable[str]) -> 
             outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
 
 
-def delete_jobs(cluster: Cluster, run: str) -> None:
+def delete_jobs(cluster: CoreCluster, run: str) -> None:
     """Delete all jobs of a run, also those that its commands have started. Name those that stay."""
     listing = cluster.run("jobs", codes=(0, 1, 2))
     if "error" in listing:

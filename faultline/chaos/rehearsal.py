@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from faultline.api import COMMANDS, Cluster
 from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Scenario
+from faultline.command_line import parse
+from faultline.core_cluster import CoreCluster
 from faultline.tasks.command import Error
 from provision.exit_codes import UsageError
 from provision.inventory.units import Typed
@@ -18,12 +19,12 @@ SAME_TARGETS = {
 
 def rehearse(inventory_path: Typed, scenario: Scenario, name: str) -> None:
     """Try each step of the scenario called ``name``. Raises UsageError, which names the step."""
-    cluster = Cluster(inventory_path)
+    cluster = CoreCluster(inventory_path)
     for number, step in enumerate(scenario.steps, 1):
         command, *options = step.words
         try:
             if step.is_end:
-                COMMANDS[command].parse(options)
+                parse(step.words, cluster.commands())
                 # Without --process, `pause` has just one target, and `resume` ends all pauses.
                 is_named = "-" in command or any(o.startswith("--process") for o in options)
                 command = SAME_TARGETS.get(command, "") if is_named else ""

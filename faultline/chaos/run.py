@@ -15,11 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from faultline import api
 from faultline.chaos import leftovers
 from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import NONE, Scenario, Step
 from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.core_cluster import CoreCluster
 from faultline.history.operation import FAIL, OK, UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
@@ -60,7 +60,7 @@ class Run:
         *,
         may_change: bool,
     ) -> None:
-        self._cluster, self._inventory, self._history = api.Cluster(path), inventory, history
+        self._cluster, self._inventory, self._history = CoreCluster(path), inventory, history
         self._fab = self._cluster.run
         self._pattern, self._name, self._folder, self._show = pattern, name, folder, show
         self._may_change = may_change

@@ -9,16 +9,20 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from faultline.control import local_command
 from faultline.control.local_command import NoServer
 from provision.connect.contract import CommandFailed, ConnectorError, missing_host
 from provision.connect.hosts import Hosts
-from provision.exit_codes import UsageError
 from provision.host.layout import FORMAT
 from provision.inventory.model import Host, Inventory
+from provision.named_inventory import require_counting
 
+if TYPE_CHECKING:  # slow to import
+    from wc.jobs.spec import JobSpec
+
+#: An answer of a host that has no record in wc/core/records.py.
 Answer = dict[str, Any]
 T = TypeVar("T")
 
@@ -33,15 +37,6 @@ class HostError(ConnectorError):
     def __init__(self, host: str, reason: object) -> None:
         self.host, self.reason = host, str(reason).removeprefix(f"{host}: ")
         super().__init__(f"{host}: {self.reason}")
-
-
-def require_counting(inventory: Inventory) -> None:
-    """Raise UsageError if the cluster has nothing but the user's own programs."""
-    if not inventory.cluster.counting:
-        raise UsageError(
-            f"{inventory.path}: [cluster] counting = false: this cluster has no Redis and no"
-            " workers, only your programs"
-        )
 
 
 class Cluster(Hosts):
@@ -61,7 +56,7 @@ class Cluster(Hosts):
         *words: str,
         stdin: str | None = None,
         timeout: float | None = ANSWER_SECONDS,
-    ) -> Answer:
+    ) -> Any:
         """Return the answer of ``python -m wc WORDS`` on one host. Raises HostError.
 
         The command runs as the workers' user. `timeout` is in seconds.
@@ -82,8 +77,7 @@ class Cluster(Hosts):
             raise HostError(host.name, error) from error
         if result.exit_code != 0:
             raise HostError(host.name, failure_reason(result.stderr, result.exit_code))
-        answer: Answer = json.loads(result.stdout.splitlines()[-1])
-        return answer
+        return json.loads(result.stdout.splitlines()[-1])
 
     def stream(self, host: Host, *words: str) -> Iterator[Answer]:
         """Yield the answers of a command that gives many, as they arrive. Raises HostError."""
@@ -124,10 +118,10 @@ class Cluster(Hosts):
                 raise result
         return results
 
-    def origins(self, spec: Answer) -> list[Host]:
+    def origins(self, spec: JobSpec) -> list[Host]:
         """Return a job's origins, without hosts that were removed from the inventory."""
         by_name = {host.name: host for host in self.inventory.hosts}
-        return [by_name[name] for name in spec["origins"] if name in by_name]
+        return [by_name[name] for name in spec.origins if name in by_name]
 
     def first(self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None) -> T:
         """Ask hosts in turn for a first answer. Raises the first HostError if none gives one."""

@@ -4,8 +4,11 @@ files share splits. Pure functions."""
 from __future__ import annotations
 
 import heapq
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from wc.jobs.tasks import Tasks
 
 #: A file as `python -m wc plan` lists it. SIZE, in bytes, and COMPRESSION are positions in the row.
 Row = list[Any]
@@ -24,13 +27,13 @@ def size_of(row: Row) -> int:
     return int(row[-1] if row[COMPRESSION] == RECORDS else row[SIZE])
 
 
-def files_per_split(rows: Sequence[Row], tasks: Mapping[str, Any] | None = None) -> int:
+def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
     """Return how many of the files added to an origin may share a split; 1 means none share.
     ``tasks`` are those of a map-reduce job."""
     if tasks is None:
         return FILES_PER_SPLIT if len(rows) >= MANY else 1
     # Each map task may skip `most_bad` records, so sharing one would allow fewer.
-    shares = tasks["kind"] == "map" and not tasks["most_bad"] and len(rows) >= MANY_MAPS
+    shares = tasks.kind == "map" and not tasks.most_bad and len(rows) >= MANY_MAPS
     return FILES_PER_MAP if shares else 1
 
 

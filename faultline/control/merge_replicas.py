@@ -13,18 +13,8 @@ from faultline.control import user_file
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.host_file import host_file
-from faultline.control.read_repair import read_repair, unreachable_lines
+from faultline.control.read_repair import Repair, unreachable_lines
 from provision.inventory.model import Host
-
-
-def between(cluster: Cluster, sources: Sequence[str], targets: Sequence[str], job: str) -> Answer:
-    """Merge the sources' state into the targets. Raises HostError.
-
-    Returns the answer of a read repair: "left" is the number of dots that targets still lack,
-    "agreed" is true if sources and targets hold the same, "unreachable" lists replicas that do not
-    answer.
-    """
-    return read_repair(cluster, job, [*sources], [*targets], check=False)
 
 
 def export(cluster: Cluster, source: str, path: Path, job: str) -> Answer:
@@ -36,7 +26,7 @@ def export(cluster: Cluster, source: str, path: Path, job: str) -> Answer:
     host = cluster.inventory.host(source)
     with host_file(cluster, host, "state") as remote:
         words = ("export", "--job", job, "--out", remote.path)
-        answer = cluster.ask(host, *words, timeout=None)
+        answer: Answer = cluster.ask(host, *words, timeout=None)
         content = remote.get()
     if len(content) != answer["bytes"]:
         raise HostError(source, f"sent {len(content)} bytes of a file of {answer['bytes']}")
@@ -70,7 +60,7 @@ def agree(answers: dict[str, Answer]) -> bool:
     return whole and all(state == states[0] for state in states)
 
 
-def between_lines(answer: Answer, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
+def between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
     """Describe a merge between replicas, in lines of text."""
     from_, to = ", ".join(sources), ", ".join(targets)
     jobs = ", ".join(answer["jobs"]) or "no job yet"

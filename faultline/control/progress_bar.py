@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -60,31 +59,6 @@ class Lines:
         if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
             self._last_line = (progress.phase, time.monotonic())
             print(line(progress), file=self._out, flush=True)
-
-
-@contextmanager
-def show_activity(interval: float = LINE_SECONDS) -> Iterator[Callable[[str], None]]:
-    """Yield a function that shows on standard error what a command is doing.
-
-    On a terminal each text replaces the last one. Elsewhere at most one line is printed every
-    ``interval`` seconds, and none by a shorter command; 0 prints all.
-    """
-    out = sys.stderr
-    if out.isatty():
-        from rich.console import Console  # noqa: PLC0415 - as below
-
-        with Console(file=out, highlight=False, markup=False).status("") as live:
-            yield live.update
-        return
-    printed = time.monotonic()
-
-    def show(text: str) -> None:
-        nonlocal printed
-        if time.monotonic() - printed >= interval:
-            printed = time.monotonic()
-            print(text, file=out, flush=True)
-
-    yield show
 
 
 @contextmanager

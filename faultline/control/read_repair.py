@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Iterable, Sequence
+from typing import NotRequired, cast
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import (
     columns,
     format_duration,
@@ -14,36 +16,35 @@ from faultline.control.formats import (
     printable,
     short_digest,
 )
-from provision.exit_codes import UsageError
-from provision.inventory.model import Inventory
+from wc.core.records import RepairResult, Side
 
 
-def replica_names(option: str, typed: str | None, inventory: Inventory) -> list[str]:
-    """Return the replicas named in a list such as `h1,h2`; [] if none are. Raises UsageError."""
-    names = [name.strip() for name in (typed or "").split(",") if name.strip()]
-    replicas = [host.name for host in inventory.replicas]
-    for name in names:
-        if name not in replicas:
-            raise UsageError(f"{option} {name!r}: allowed are the replicas {', '.join(replicas)}")
-    return names
+class Repair(RepairResult):
+    """The result of the host that reached most replicas, with the figures of all hosts summed.
+
+    ``sides``: the groups of replicas that could be compared. ``silent``: those in no group.
+    ``adopting``: the jobs with manual repair that now adopt their splits.
+    """
+
+    sides: NotRequired[list[list[str]]]
+    silent: NotRequired[list[str]]
+    adopting: NotRequired[list[str]]
 
 
 def read_repair(
-    cluster: Cluster, job: str, sources: list[str], targets: list[str], *, check: bool
-) -> Answer:
+    cluster: Cluster, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
+) -> Repair:
     """Compare the replicas and copy missing dots. Raises HostError.
 
     A host behind a partition repairs only the replicas that it reaches, so hosts are asked in turn
-    until one reaches all replicas. Returns the answer of the host that reached most, with the
-    figures of all hosts summed, and: "sides", the groups of replicas that could be compared;
-    "silent", those in no group; "adopting", the jobs with manual repair that now adopt these.
+    until one reaches all replicas.
     """
     words = ["repair", "--job", job, *(["--check"] if check else [])]
     for name in sources:
         words += ["--source", name]
     for name in targets:
         words += ["--target", name]
-    answers: list[Answer] = []
+    answers: list[RepairResult] = []
     asked, errors = [], []
     for host in cluster.inventory.replicas:
         try:
@@ -57,7 +58,7 @@ def read_repair(
             break
     if not answers:
         raise errors[0]
-    total: Answer = _together(answers) | {"adopting": []}
+    total: Repair = {**_together(answers), "adopting": []}
     if total["silent"] and not check:  # a host behind a partition counts its own splits
         gone = json.dumps(dict.fromkeys(total["jobs"], total["silent"]))
         told = cluster.on_all(lambda host: cluster.ask(host, "allow-adoption", stdin=gone), asked)
@@ -66,36 +67,42 @@ def read_repair(
     return total
 
 
-def _together(answers: list[Answer]) -> Answer:
+def _together(answers: list[RepairResult]) -> Repair:
     """Return one answer for several hosts, each of which has repaired what it reaches."""
-    total = dict(min(reversed(answers), key=lambda answer: len(answer["unreachable"])))
-    for key in ("missing", "copied", "bytes", "rounds", "seconds", "lost"):
-        total[key] = sum(answer.get(key, 0) for answer in answers)
-    for key, in_order in (("before", answers[::-1]), ("after", answers)):
-        total[key] = {}
-        for answer in in_order:
-            for job, replicas in answer.get(key, {}).items():
-                total[key][job] = total[key].get(job, {}) | replicas
+    total = cast(Repair, {**min(reversed(answers), key=lambda one: len(one["unreachable"]))})
+    for key in ("missing", "copied", "bytes", "rounds", "lost"):
+        total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
+    total["seconds"] = sum(answer["seconds"] for answer in answers)
+    total["before"] = _merged(answer.get("before", {}) for answer in reversed(answers))
+    total["after"] = _merged(answer.get("after", {}) for answer in answers)
     groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
     total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
     total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
     return total
 
 
-def unreachable_lines(answer: Answer, verb: str) -> list[str]:
+def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[str, Side]]:
+    """Return the last reading of each job's replicas."""
+    merged: dict[str, dict[str, Side]] = {}
+    for reading in readings:
+        merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}
+    return merged
+
+
+def unreachable_lines(answer: Repair, verb: str) -> list[str]:
     """Name the sides of a partition, and the replicas that nobody reaches."""
     lines = []
     if len(sides := answer.get("sides", ())) > 1:
         named = " | ".join(", ".join(side) for side in sides)
         lines.append(f"the network is cut into the sides {named}; fab heal, then {verb} again")
-    if silent := ", ".join(answer["silent" if "silent" in answer else "unreachable"]):
+    if silent := ", ".join(answer.get("silent", answer["unreachable"])):
         lines.append(f"unreachable: {silent}; {verb} again when it is back")
     if jobs := ", ".join(answer.get("adopting", ())):
         lines.append(f"{jobs}: another host may now adopt the splits of {silent}")
     return lines
 
 
-def _table(job: str, before: Answer, after: Answer) -> list[str]:
+def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[str]:
     """Return a line for each replica before a repair, and for each after it."""
     word = next((row["word"] for row in (*after.values(), *before.values()) if row["word"]), "")
     rows = [[job, "replica", "splits", f'"{printable(word)}"' if word else "", "digest"]]
@@ -107,7 +114,7 @@ def _table(job: str, before: Answer, after: Answer) -> list[str]:
     return columns(rows, "<<>><") if before or after else []
 
 
-def repair_lines(answer: Answer, *, check: bool) -> list[str]:
+def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     """Describe a read repair, in lines of text."""
     names, seconds, lines = answer["jobs"], answer["seconds"], []
     jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no job yet"

@@ -11,24 +11,42 @@ import json
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Required, TypedDict, cast
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.host_file import host_file
 from faultline.control.jobs import revise_job
-from faultline.control.jobs.job_start import JobError, require
+from faultline.control.jobs.finding import require
+from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_state import ask, job_state
 from faultline.control.mapreduce import verifying
 from provision.connect.hosts import results_or_raise
-from provision.exit_codes import DONE, FAILED, UNKNOWN
 from provision.inventory.model import Host
+from wc.core.records import HostState
+from wc.jobs.spec import JobSpec
 
 #: Seconds that replicas have to converge and to publish, and seconds between two polls.
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
-#: Exit codes of the verdicts.
-EXIT = {"valid": DONE, "invalid": FAILED, "unknown": UNKNOWN}
+
+class Verdict(TypedDict, total=False):
+    """``reason`` says what could not be compared. ``replicas`` has each one's numbers of compared
+    words, and ``differences`` lists [replica, form, word, expected, found].
+
+    A map-reduce job has the ``output``, its number of ``parts``, and the parts that differ.
+    """
+
+    verdict: Required[str]
+    job: Required[str]
+    reason: Required[str]
+    differences: Required[list[Any]]
+    words: int
+    tokens: int
+    replicas: dict[str, dict[str, Any]]
+    without: list[str]
+    output: str
+    parts: int
 
 
 def verify(
@@ -37,21 +55,16 @@ def verify(
     limit: int,
     report: Callable[[str], None],
     without: Sequence[str] = (),
-) -> dict[str, Any]:
+) -> Verdict:
     """Verify a job. Raises JobError.
-
-    Returns {"verdict", "job", "words", "tokens", "replicas", "differences", "reason", "without"}:
-    "replicas" maps each replica to its numbers of compared words, "differences" lists
-    [replica, form, word, expected, found], and "reason" says what could not be compared. The answer
-    for a map-reduce job is that of control/mapreduce/verifying.py.
 
     ``without`` names hosts that are gone for good: others recount their files. ``report`` is called
     with the current step and its progress, in words.
     """
     spec = require(cluster, name)
-    answer: dict[str, Any] = {
+    answer: Verdict = {
         "verdict": "unknown",
-        "job": spec["name"],
+        "job": spec.name,
         "words": 0,
         "tokens": 0,
         "replicas": {},
@@ -60,17 +73,17 @@ def verify(
         "without": sorted(without),
     }
     hosts = [host for host in cluster.inventory.replicas if host.name not in without]
-    replies = ask(cluster, spec["name"], hosts)
+    replies = ask(cluster, spec.name, hosts)
     deadline = time.monotonic() + CONVERGENCE_TIMEOUT
-    while _is_converging(spec["name"], replies) and time.monotonic() < deadline:
+    while _is_converging(spec.name, replies) and time.monotonic() < deadline:
         report("waiting until all replicas have the same counts and have published them")
         time.sleep(POLL_SECONDS)
-        replies = ask(cluster, spec["name"], hosts)
-    if reason := _unfinished(spec["name"], replies):
+        replies = ask(cluster, spec.name, hosts)
+    if reason := _unfinished(spec.name, replies):
         return answer | {"reason": reason}
-    if spec.get("tasks"):
-        return {"job": spec["name"], **verifying.verify(cluster, spec, report)}
-    progress = _RecountProgress(replies, spec["origins"], report)
+    if spec.tasks:
+        return cast(Verdict, {"job": spec.name, **verifying.verify(cluster, spec, report)})
+    progress = _RecountProgress(replies, spec.origins, report)
     try:
         expected = recount(cluster, spec, progress.update, hosts)
     except HostError as error:
@@ -90,37 +103,38 @@ def verify(
     answer["reason"] = "; ".join(failures)
     if any(result["different"] for result in answer["replicas"].values()):
         answer["verdict"] = "invalid"
-        if len({result["different"] for result in answer["replicas"].values()}) == 1:
-            answer |= _changed_input(cluster, spec)
+        alike = len({result["different"] for result in answer["replicas"].values()}) == 1
+        if alike and (reason := _changed_input(cluster, spec)):
+            answer |= {"verdict": "unknown", "reason": reason}
     elif not failures:
         answer["verdict"] = "valid"
     return answer
 
 
-def _changed_input(cluster: Cluster, spec: Answer) -> Answer:
-    """Return another verdict if the input, not the replicas, may be the reason of differences that
-    all replicas have; else {}."""
+def _changed_input(cluster: Cluster, spec: JobSpec) -> str:
+    """Return why the input, not the replicas, may be the reason of differences that all replicas
+    have; else ""."""
     try:
         paths = revise_job.maybe_replaced(cluster, spec)
     except (HostError, JobError):
-        return {}
+        return ""
     if not paths:
-        return {}
+        return ""
     more = f" (and {plural(len(paths) - 1, 'other file')})" if len(paths) > 1 else ""
-    reason = (
+    return (
         f"{paths[0]}{more} may have changed since it was counted, though size and time are the "
-        f"same; `fab start-job --update --name {spec['name']}` counts what changed"
+        f"same; `fab start-job --update --name {spec.name}` counts what changed"
     )
-    return {"verdict": "unknown", "reason": reason}
 
 
 class _RecountProgress:
     """Reports how many bytes are recounted so far, over all origins."""
 
     def __init__(
-        self, replies: dict[str, Answer], origins: list[str], report: Callable[[str], None]
+        self, replies: dict[str, HostState], origins: Sequence[str], report: Callable[[str], None]
     ) -> None:
-        outcomes = [replies[o]["job"]["outcome"] for o in origins if o in replies]
+        jobs = (replies[origin]["job"] for origin in origins if origin in replies)
+        outcomes = [outcome for job in jobs if job and (outcome := job.get("outcome"))]
         # Without an answer from every origin the total is unknown.
         has_total = len(outcomes) == len(origins)
         self._of = (
@@ -135,7 +149,7 @@ class _RecountProgress:
         self._report(f"recounting serially: {read}{self._of} read")
 
 
-def _is_converging(name: str, replies: dict[str, Answer]) -> bool:
+def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
     """Return True if all is counted and replicas catch up, as after a Redis came back empty, or
     if a stream counts its last files."""
     job = job_state(name, replies)
@@ -144,7 +158,7 @@ def _is_converging(name: str, replies: dict[str, Answer]) -> bool:
     return job.state in {"converging", "publishing"} or bool(job.stream and job.stream["stopped"])
 
 
-def _unfinished(name: str, replies: dict[str, Answer]) -> str:
+def _unfinished(name: str, replies: dict[str, HostState]) -> str:
     """Return why the job cannot be verified yet; '' if it can."""
     job = job_state(name, replies)
     if job is None:
@@ -164,14 +178,14 @@ def _unfinished(name: str, replies: dict[str, Answer]) -> str:
 
 
 def recount(
-    cluster: Cluster, spec: Answer, report: Callable[[str, int], None], hosts: Sequence[Host]
+    cluster: Cluster, spec: JobSpec, report: Callable[[str, int], None], hosts: Sequence[Host]
 ) -> Counter[str]:
     """Count the words of a job's inputs serially, on these hosts. Raises HostError."""
     # Each origin recounts its own files; the first host recounts those of all other origins.
     names = {host.name for host in hosts}
     shares = {
         origin: cluster.inventory.host(origin) if origin in names else hosts[0]
-        for origin in spec["origins"]
+        for origin in spec.origins
     }
 
     def count(host: Host) -> Counter[str]:
@@ -187,10 +201,10 @@ def recount(
 
 
 def _recount_origin(
-    cluster: Cluster, spec: Answer, host: Host, origin: str, report: Callable[[str, int], None]
+    cluster: Cluster, spec: JobSpec, host: Host, origin: str, report: Callable[[str, int], None]
 ) -> Counter[str]:
     with host_file(cluster, host, "recount") as remote:
-        words = ("recount", "--job", spec["name"], "--origin", origin, "--out", remote.path)
+        words = ("recount", "--job", spec.name, "--origin", origin, "--out", remote.path)
         for line in cluster.stream(host, *words):
             if "done" in line:
                 report(origin, int(line["done"]))
@@ -198,7 +212,7 @@ def _recount_origin(
 
 
 def compare(
-    cluster: Cluster, spec: Answer, expected: Counter[str], limit: int, hosts: Sequence[Host]
+    cluster: Cluster, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
     """Compare each replica with `expected`. Return {"merged", "published", "different",
     "differences"} for each.
@@ -208,10 +222,10 @@ def compare(
     """
     table = json.dumps(expected).encode()
 
-    def on(host: Host) -> Answer:
+    def on(host: Host) -> Any:
         with host_file(cluster, host, "expected") as file:
             file.put(table)
-            words = ("--job", spec["name"], "--expected", file.path, "--limit", str(limit))
+            words = ("--job", spec.name, "--expected", file.path, "--limit", str(limit))
             return cluster.ask(host, "compare", *words, timeout=None)
 
     return cluster.on_all(on, hosts)

@@ -1,10 +1,9 @@
-"""Tables of words. Import it only to print one: rich takes long to import."""
+"""Tables of words. Import it only to make one: rich takes long to import."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
@@ -22,12 +21,8 @@ def word_table(rows: Iterable[tuple[str, int]]) -> Table:
     return table
 
 
-def print_words(rows: Iterable[tuple[str, int]]) -> None:
-    Console(highlight=False, markup=False).print(word_table(rows))
-
-
-def print_windows(windows: Iterable[Answer]) -> None:
-    """Print the windows of a stream."""
+def window_table(windows: Iterable[Answer]) -> Table:
+    """Return a table of a stream's windows."""
     table = Table(box=None, pad_edge=False, header_style="bold")
     for column in ("seconds", "files", "late", "missing"):
         table.add_column(column, justify="right", no_wrap=True)
@@ -38,4 +33,4 @@ def print_windows(windows: Iterable[Answer]) -> None:
         # A driver of an earlier version does not store the number of missing files.
         numbers = (window["inputs"], window["late"], window.get("missing", 0))
         table.add_row(span, *(f"{number:,}" for number in numbers), Text(words))
-    Console(highlight=False).print(table)
+    return table

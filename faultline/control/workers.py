@@ -6,9 +6,10 @@ from collections.abc import Iterable, Sequence
 from statistics import median
 from typing import NamedTuple, TypedDict
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import columns, format_size
 from faultline.control.runs.recorded import ANSWER_SECONDS, RunData
+from wc.core.records import Snapshot
 
 #: A running job's speeds are those of the last so many seconds.
 RECENT_SECONDS = 10.0
@@ -38,7 +39,7 @@ class Worker(TypedDict):
     faults: list[str]
 
 
-def of_snapshot(host: str, snapshot: Answer, job: str, *, has_ended: bool) -> list[Worker]:
+def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
     """Return the workers of a host: their present speed, or their mean in a job that has ended."""
     workers = []
     for process in snapshot["processes"]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shlex
+import sys
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -20,15 +21,19 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from faultline.api import PROGRAM, Cluster
+from faultline.command_line import parse
+from faultline.core_cluster import CoreCluster
 from faultline.dashboard import metrics
 from faultline.dashboard.access import refusal
 from faultline.dashboard.collector import SECONDS, Collector
 from faultline.faults.names import BREAKS, ENDS
-from faultline.tasks.command import Command
+from provision.build.cache import PACKAGES
 from provision.exit_codes import UsageError
 from provision.output import Program
 
+_START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
+#: Runs a command in a process of its own, whose output is that of a terminal's user.
+PROGRAM = (sys.executable, "-P", "-c", f"{_START}; program.main()")
 PAGE = Path(__file__).with_name("page")
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 #: Commands that buttons may run: faults, their ends, jobs and read repair.
@@ -150,16 +155,15 @@ class Dashboard:
 
 
 def allowed(words: list[str]) -> list[str]:
-    """Return the words of one command that buttons may run, each value bound to its option.
+    """Return the words of one command that buttons may run.
 
     Raises UsageError for any other command, a second one, and options that it does not declare.
     """
-    name, *options = words or [""]
-    if name not in COMMANDS:
+    if not words or words[0] not in COMMANDS:
         raise UsageError(f"allowed are {', '.join(COMMANDS)}")
-    command: Command = getattr(Cluster, name.replace("-", "_")).command
-    given = {key: value for key, value in command.parse(options).items() if value != []}
-    return list(command.words(**given))
+    command, options = parse(words, CoreCluster.commands())
+    command.checked(options)  # which knows neither --inventory nor --json
+    return words
 
 
 @cache

@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any
 
 from faultline.control.cluster import Cluster, HostError
-from faultline.control.commands.results import top_words
+from faultline.control.operations.words import first_words
 from faultline.control.runs.seconds import merged, percentiles
 from faultline.control.status import snapshot
 from faultline.control.status.gathering import compose
@@ -17,6 +17,7 @@ from faultline.control.timeline.chart import colour
 from faultline.control.workers import Batch
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
+from wc.core.records import Snapshot
 
 SECONDS = 1.0
 #: Silence after which a host does not answer, and pause before its observer starts again, seconds.
@@ -34,7 +35,7 @@ class Collector:
 
     def __init__(self, inventory: Inventory) -> None:
         self._inventory = inventory
-        self._latest: dict[str, tuple[float, dict[str, Any] | HostError]] = {}
+        self._latest: dict[str, tuple[float, Snapshot | HostError]] = {}
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
         self._over = threading.Event()
@@ -57,7 +58,7 @@ class Collector:
                 for answer in snapshot.follow(
                     self._cluster.connector(host), self._inventory, SECONDS
                 ):
-                    self._log.extend(f"{host.name} {line}" for line in answer.pop("log"))
+                    self._log.extend(f"{host.name} {line}" for line in answer["log"])
                     self._latest[host.name] = time.monotonic(), answer
                 reason = "its observer ended"
             except (ConnectorError, ValueError) as error:
@@ -72,7 +73,7 @@ class Collector:
             (job, _), begun = (wanted := self._counts), time.monotonic()
             if job and wanted != asked and begun - self.viewed_at < SILENCE_SECONDS:
                 with suppress(HostError):
-                    self._top, asked = top_words(self._cluster, job, WORDS), wanted
+                    self._top, asked = dict(first_words(self._cluster, job, WORDS)), wanted
             pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
 
     def snapshot(self) -> dict[str, Any]:
@@ -87,7 +88,7 @@ class Collector:
             last, answer = self._latest.get(host.name, (now, HostError(host.name, "not asked yet")))
             is_silent = now - last > SILENCE_SECONDS
             answers[host.name] = HostError(host.name, "does not answer") if is_silent else answer
-        status = compose(self._inventory, answers)
+        status: dict[str, Any] = dict(compose(self._inventory, answers))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
         status["at"] = time.time()
         status["figures"] = self._figures(status, rows)

@@ -1,36 +1,40 @@
-"""`fab dashboard`: arguments as typed in, an exit code out."""
+"""Serve the dashboard."""
 
 from __future__ import annotations
 
 import secrets
 import signal
 import socket
-import sys
 import tempfile
 import webbrowser
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from html import escape
 from pathlib import Path
+from typing import TypedDict
 from urllib.parse import quote
 
 from provision import own_namespaces
 from provision.build.extras import install_command
 from provision.connect.factory import abilities
-from provision.exit_codes import DONE, CommandError, UsageError
-from provision.inventory.units import Typed, count
+from provision.exit_codes import CommandError, UsageError
+from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
-from provision.output import print_json, print_text
+from provision.result import Listener, Result
 from provision.text_file import read_text
 
 #: Time limit for open pages to get their last event.
 END_SECONDS = 5
 
 
+class Served(TypedDict):
+    address: str
+
+
 def dashboard(
-    inventory_path: Typed, *, port: str, token_file: Typed, open_page: bool, as_json: bool
-) -> int:
-    number = count(0, 65535).option("--port", port)
+    inventory_path: Typed, number: int, token_file: Typed, listener: Listener, *, open_page: bool
+) -> Result[Served]:
+    """Serve the page at a port until Ctrl-C."""
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
     if open_page and abilities(inventory).has_namespace:
         own_namespaces.require()
@@ -52,16 +56,15 @@ def dashboard(
     except OSError as error:
         raise UsageError(f"--port {number}: {error.strerror}; 0 takes any free port") from None
     address = f"http://127.0.0.1:{listening.getsockname()[1]}/?token={quote(token, safe='')}"
-    if as_json:
-        print_json({"address": address})
-    print_text(f"{address}\nCtrl-C ends it", sys.stderr if as_json else None)
+    listener.show(served := Result(Served(address=address)))
+    listener.say(f"{address}\nCtrl-C ends it")
     handler = signal.getsignal(signal.SIGTERM)
     try:
         with _redirection(address) as page:
             if open_page:
                 # Before an ordinary user becomes root of hosts: browsers refuse to run as root.
                 if not webbrowser.open(page):
-                    print_text("there is no browser here that could open it", sys.stderr)
+                    listener.warn("there is no browser here that could open it")
                 inventory = open_inventory(inventory_path)
             collector = Collector(inventory)
             board = Dashboard(collector, token, inventory_path, lambda: server.should_exit)
@@ -75,7 +78,7 @@ def dashboard(
         pass
     finally:
         signal.signal(signal.SIGTERM, handler)
-    return DONE
+    return served
 
 
 @contextmanager

@@ -13,11 +13,11 @@ from types import TracebackType
 from typing import Any, Self
 from zlib import crc32
 
-from faultline import api
+from faultline.control.cluster import Answer
 from faultline.control.formats import plural
+from faultline.core_cluster import CoreCluster
 from faultline.experiments import text
 from faultline.own_cluster import write_inventory
-from faultline.tasks.command import Answer
 from provision.exit_codes import CommandError
 
 #: Percent of a core for each worker of a slow cluster.
@@ -42,7 +42,7 @@ class Bed:
         self.conditions: list[str] = []
         self.workers = 0
         self.inventory = folder / "inventory.toml"
-        self._cluster = api.Cluster(self.inventory)
+        self._cluster = CoreCluster(self.inventory)
         self._provisioned: dict[str, Any] | None = None
 
     def __enter__(self) -> Self:

@@ -1,19 +1,18 @@
-"""`fab experiments`, `experiment` and `report`: arguments as typed in, an exit code out. 1: a count
-was wrong."""
+"""The operations of `experiments`, `experiment` and `report`."""
 
 from __future__ import annotations
 
 import difflib
 import secrets
-import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import astuple, dataclass
 from functools import partial
 from itertools import groupby
 from pathlib import Path
+from typing import Any, TypedDict
 
-from faultline.control.progress_bar import show_activity
 from faultline.experiments import own
 from faultline.experiments import report as pages
 from faultline.experiments.figures import Result, answer
@@ -21,44 +20,55 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.running import answers, run, stored
 from faultline.own_cluster import enter_place_of_hosts
-from provision.exit_codes import DONE, FAILED, UNKNOWN, CommandError, UsageError
-from provision.inventory.units import Typed, count
-from provision.output import print_answer, print_json, print_text
+from provision.exit_codes import CommandError, UsageError
+from provision.result import Listener, reasons
+from provision.result import Result as Outcome
 
 #: Current names of experiments, by their former ones.
 FORMER = {"thief": "duplicate-commits"}
-#: Default number of runs of each arm.
-QUICK_RUNS, FULL_RUNS = 1, 3
 
 
-def experiments(*, as_json: bool) -> int:
-    declared = all_experiments().values()
-    if as_json:
-        rows = [
-            {"name": item.name, "lab": item.lab, "question": item.question} for item in declared
-        ]
-        print_json({"experiments": rows})
-        return DONE
+class Questions(TypedDict):
+    """Each has "name", "lab" and "question"."""
+
+    experiments: list[dict[str, str]]
+
+
+class Report(TypedDict):
+    """``results``: the fields of each Result (experiments/figures.py), and its "answer"."""
+
+    page: str
+    results: list[dict[str, Any]]
+
+
+@dataclass(frozen=True)
+class Plan:
+    """``runs``: the number of each arm. ``seed`` sets their order."""
+
+    folder: Path
+    quick: bool
+    runs: int
+    seed: int
+
+
+def experiments() -> Outcome[Questions]:
+    declared, lines = all_experiments().values(), []
     for lab, of_lab in groupby(declared, key=lambda item: item.lab):
-        print_text(f"{lab}")
-        for item in of_lab:
-            print_text(f"  {item.name:17} {item.question}")
-    print_text("\nrun one: fab experiment NAME --quick; all: fab report --quick")
-    return DONE
+        lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
+    lines.append("\nrun one: fab experiment NAME --quick; all: fab report --quick")
+    rows = [{"name": item.name, "lab": item.lab, "question": item.question} for item in declared]
+    return Outcome(Questions(experiments=rows), lines)
 
 
-def experiment(
-    name: Typed, *, folder: str, quick: bool, runs: Typed, seed: str, as_json: bool
-) -> int:
-    selected = _select(name or "")
-    results, failed = _run([selected], Path(folder), quick, runs, seed, again=True)
+def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, Any]]:
+    selected = _select(name)
+    results, failed = _run([selected], plan, listener, again=True)
     for error in failed.values():
         raise error
-    _write_page(Path(folder))
-    files = f"for a report: {folder}/report.html, report.md, {selected.name}.png, .svg, .json"
+    _write_page(plan.folder)
+    files = f"for a report: {plan.folder}/report.html, report.md, {selected.name}.png, .svg, .json"
     lines = [results[0].question, answer(results[0]), files]
-    print_answer(results[0].as_dict(), lines, as_json=as_json)
-    return FAILED if results[0].wrong else DONE
+    return Outcome(results[0].as_dict(), lines, "; ".join(results[0].wrong))
 
 
 def _select(name: str) -> Experiment:
@@ -79,43 +89,33 @@ def _select(name: str) -> Experiment:
     return declared[name]
 
 
-def report(*, folder: str, quick: bool, runs: Typed, seed: str, as_json: bool) -> int:
-    declared = list(all_experiments().values())
-    results, failed = _run(declared, Path(folder), quick, runs, seed, again=False)
-    _write_page(Path(folder))
+def report(plan: Plan, listener: Listener) -> Outcome[Report]:
+    results, failed = _run(list(all_experiments().values()), plan, listener, again=False)
+    _write_page(plan.folder)
     for name, error in failed.items():
-        print_text(f"{name}: not measured: {error}", sys.stderr)
+        listener.warn(f"{name}: not measured: {error}")
     if failed:
-        print_text("the same command tries these again", sys.stderr)
-    page = f"{folder}/report.html"
+        listener.warn("the same command tries these again")
+    page = f"{plan.folder}/report.html"
     lines = [f"{result.question}\n  {answer(result)}" for result in results]
-    lines.append(f"the page: {page}; as Markdown: {folder}/report.md")
-    facts = {"page": page, "results": [result.as_dict() for result in results]}
-    print_answer(facts, lines, as_json=as_json)
-    if failed:
-        return UNKNOWN
-    return FAILED if any(result.wrong for result in results) else DONE
+    lines.append(f"the page: {page}; as Markdown: {plan.folder}/report.md")
+    facts = Report(page=page, results=[result.as_dict() for result in results])
+    wrong = "; ".join(reason for result in results for reason in result.wrong)
+    return Outcome(facts, lines, wrong, reasons(failed))
 
 
 def _run(
-    selected: Sequence[Experiment],
-    folder: Path,
-    quick: bool,
-    runs: Typed,
-    seed: str,
-    *,
-    again: bool,
+    selected: Sequence[Experiment], plan: Plan, listener: Listener, *, again: bool
 ) -> tuple[list[Result], dict[str, CommandError]]:
     """Return the results, and the errors of experiments without one, by name.
 
     ``again`` repeats experiments that are complete.
     """
-    number = count(1, 1000).option("--runs", runs) if runs else QUICK_RUNS if quick else FULL_RUNS
-    start = count().option("--seed", seed)
+    folder, quick, number, start = astuple(plan)
     enter_place_of_hosts()
     folder.mkdir(parents=True, exist_ok=True)
     results, failed = [], {}
-    with _lab(quick=quick) as lab, show_activity() as show:
+    with _lab(quick=quick) as lab, listener.activity() as show:
         for position, item in enumerate(selected, 1):
             result = stored(folder, item.name)
             if (

@@ -10,9 +10,9 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from faultline.control.cluster import Answer
 from faultline.control.formats import plural
 from faultline.control.runs.folder import Run
-from faultline.tasks.command import Answer
 
 #: The parts of a fault command's answer that list what it broke.
 BROKEN = ("faults", "killed", "wiped")

@@ -13,11 +13,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
+from faultline.control.cluster import Answer
 from faultline.control.runs.folder import RunFolders
 from faultline.experiments.bed import SLOW, Bed
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
-from faultline.tasks.command import Answer
 from provision.build.cache import DATA
 from provision.exit_codes import CommandError
 from provision.named_inventory import open_inventory

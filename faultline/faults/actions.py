@@ -11,15 +11,15 @@ from dataclasses import replace
 from typing import Any
 
 from faultline.faults import options, remote, targets
-from faultline.faults.console import Console, NoEffectError
+from faultline.faults.console import Console, NoEffectError, Outcome
 from faultline.faults.registry import REGISTRY, FaultCommands, fault_commands
 from faultline.faults.slow_worker import in_words
 from faultline.faults.targets import Selection, Target
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, divided
-from provision.inventory.model import Host
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
+from provision.inventory.model import Host, Inventory
+from provision.inventory.units import Given
+from provision.result import Listener
 
 Measure = Callable[[Connector, Target], dict[str, Any]]
 
@@ -29,11 +29,11 @@ def begin(
     console: Console,
     kind: str,
     commands: list[tuple[Target, FaultCommands]],
-    typed_seconds: Typed,
+    typed_seconds: Given,
     dry_run: bool,
     measure_effect: Measure | None = None,
-) -> int:
-    """Begin a fault on each target, and call `measure_effect` for each. Return the exit code.
+) -> Outcome:
+    """Begin a fault on each target, and call `measure_effect` for each.
 
     A fault without an effect is a failure, unless it ended before the measurement did.
     """
@@ -83,8 +83,8 @@ def begin(
 
 def inject_once(
     hosts: Hosts, console: Console, kind: str, selected: list[Target], dry_run: bool
-) -> int:
-    """Inject a fault that is over at once, so that nothing has to end it. Return the exit code."""
+) -> Outcome:
+    """Inject a fault that is over at once, so that nothing has to end it."""
     console.answer |= {"killed": [], "dry_run": dry_run}
     if dry_run:
         for target in selected:
@@ -108,7 +108,7 @@ def inject_once(
 
 def _tell_of_work(hosts: Hosts, console: Console, target: Target) -> None:
     """Tell people, not programs, where the effect on workers shows, or that these have no job."""
-    if console.as_json or not target.name.startswith("worker-"):
+    if not console.listener.is_person or not target.name.startswith("worker-"):
         return
     if may_count(hosts):
         console.print("see each worker's speed: fab status")
@@ -135,21 +135,21 @@ def _entry(target: Target, kind: str, fault: str, seconds: float) -> dict[str, A
     }
 
 
-def console_of(as_json: bool, seed: int | None, **answer: Any) -> Console:
+def console_of(listener: Listener, seed: int | None, **answer: Any) -> Console:
     """Return a console that first prints the seed of a random choice, if there was one."""
     if seed is None:
-        return Console(as_json, **answer)
-    console = Console(as_json, seed=seed, **answer)
+        return Console(listener, **answer)
+    console = Console(listener, seed=seed, **answer)
     console.print(f"chosen at random; repeat it with: --random --seed {seed}")
     return console
 
 
-def end(inventory_path: Typed, kind: str, selection: Selection, *, as_json: bool) -> int:
-    """End the faults of a kind on the selected targets, by default on all. Return the exit code.
+def end(inventory: Inventory, kind: str, selection: Selection, *, listener: Listener) -> Outcome:
+    """End the faults of a kind on the selected targets, by default on all.
 
     `pause` also ends `pause-worker`.
     """
-    inventory, console = open_inventory(inventory_path), Console(as_json, healed=[])
+    console = Console(listener, healed=[])
     affected = targets.hosts_named(inventory, selection.host, inventory.hosts)
     named: set[tuple[str, str]] | None = None
     if selection.process or "-" in kind:

@@ -10,32 +10,32 @@ from faultline.faults import crash_worker as crash
 from faultline.faults import redis_server, signals, targets
 from faultline.faults import slow_worker as cpu_limit
 from faultline.faults.actions import begin, console_of, end, inject_once
-from faultline.faults.console import Console
+from faultline.faults.console import Console, Outcome
 from faultline.faults.registry import FaultCommands, fault_commands, kind_of
 from faultline.faults.targets import Selection, Target
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.exit_codes import UsageError
 from provision.inventory import units
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Typed
+from provision.result import Listener
 
 #: These modules declare their faults when they are imported.
 KINDS = (cpu_limit, crash, redis_server, signals)
 
 
 def slow(
-    inventory_path: Typed,
+    inventory: Inventory,
     kind: str,
     selection: Selection,
     *,
-    cpu: Typed,
-    to: Typed,
-    seconds: Typed,
+    cpu: Given,
+    to: Given,
+    seconds: Given,
     dry_run: bool,
-    as_json: bool,
+    listener: Listener,
     unmeasured: bool = False,
-) -> int:
-    inventory = open_inventory(inventory_path)
+) -> Outcome:
     selected, seed = targets.of_kind(inventory, kind, selection)
     kind = kind_of("slow", selected[0].program)
     if (cpu is None) == (to is None):
@@ -50,9 +50,9 @@ def slow(
             hosts.each(lambda h: int(hosts.connector(h).run("nproc").stdout), affected)
         )
         maximum = 100 * min(cores.values())
-        console = console_of(as_json, seed)
+        console = console_of(listener, seed)
         if relative is None:
-            percent = units.percent(1, maximum).option("--cpu", cpu or "")
+            percent = units.percent(1, maximum).option("--cpu", cpu)
             commands = [(target, fault_commands(kind, target, percent)) for target in selected]
         else:
             commands = _relative(hosts, console, selected, relative, maximum)
@@ -76,22 +76,21 @@ def _relative(
 
 
 def crash_worker(
-    inventory_path: Typed,
+    inventory: Inventory,
     selection: Selection,
     *,
     at: Typed,
     once: bool,
-    probability: Typed,
+    probability: Given,
     off: bool,
-    seconds: Typed,
+    seconds: Given,
     dry_run: bool,
-    as_json: bool,
-) -> int:
+    listener: Listener,
+) -> Outcome:
     if off:
-        if at or once or probability:
+        if at or once or probability is not None:
             raise UsageError("--off ends the fault: allowed with --host and --worker only")
-        return end(inventory_path, "crash-worker", selection, as_json=as_json)
-    inventory = open_inventory(inventory_path)
+        return end(inventory, "crash-worker", selection, listener=listener)
     selected, seed = targets.workers(inventory, selection)
     if at is None:
         raise UsageError(f"--at is missing: allowed is one of {', '.join(crash.POINTS)}")
@@ -104,24 +103,23 @@ def crash_worker(
     with Hosts(inventory) as hosts:
         point = (at, crash_probability, probability is None)
         commands = [(target, fault_commands("crash-worker", target, *point)) for target in selected]
-        console = console_of(as_json, seed)
+        console = console_of(listener, seed)
         return begin(hosts, console, "crash-worker", commands, seconds, dry_run)
 
 
 def plain(
-    inventory_path: Typed,
+    inventory: Inventory,
     kind: str,
     selection: Selection,
     *,
-    seconds: Typed = None,
+    seconds: Given = None,
     dry_run: bool,
-    as_json: bool,
-) -> int:
+    listener: Listener,
+) -> Outcome:
     """Inject a fault without options of its own: a lasting one, or one that is over at once."""
-    inventory = open_inventory(inventory_path)
     selected, seed = targets.of_kind(inventory, kind, selection)
     kind = kind_of(kind.partition("-")[0], selected[0].program)
-    console = console_of(as_json, seed)
+    console = console_of(listener, seed)
     with Hosts(inventory) as hosts:
         if kind.startswith("kill"):
             return inject_once(hosts, console, kind, selected, dry_run)

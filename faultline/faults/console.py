@@ -1,27 +1,24 @@
-"""The output of the fault commands, and the exit code that sums it up.
-
-With `as_json` standard output is one JSON object; lines for people then go to standard error.
-"""
+"""The result of a fault command, collected target by target."""
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 from provision.connect.contract import CommandFailed, missing_host
 from provision.exit_codes import FAILED, UNKNOWN
-from provision.output import print_json, print_text
+from provision.result import Listener, Result
+
+Outcome = Result[dict[str, Any]]
 
 
 class Console:
     """Prints what happens to each target, and collects it: `answer` is the JSON object."""
 
-    def __init__(self, as_json: bool, **answer: Any) -> None:
-        self.as_json, self.answer, self.code = as_json, answer, 0
-        self._lines = sys.stderr if as_json else sys.stdout
+    def __init__(self, listener: Listener, **answer: Any) -> None:
+        self.listener, self.answer, self.code = listener, answer, 0
 
     def print(self, line: str) -> None:
-        print_text(line, self._lines)
+        self.listener.say(line)
 
     def add(self, key: str, entry: dict[str, Any]) -> None:
         self.answer.setdefault(key, []).append(entry)
@@ -37,12 +34,11 @@ class Console:
         entry = {"target": where, "error": reason}
         if entry not in self.answer.get("errors", ()):  # a silent host fails at each step
             self.add("errors", entry)
-            print_text(f"{where}: {reason}", sys.stderr)
+            self.listener.warn(f"{where}: {reason}")
 
-    def finish(self) -> int:
-        if self.as_json:
-            print_json(self.answer)
-        return self.code
+    def finish(self) -> Outcome:
+        reason = "; ".join(f"{e['target']}: {e['error']}" for e in self.answer.get("errors", ()))
+        return Result(self.answer, (), reason, reason * (self.code == UNKNOWN))
 
 
 class NoEffectError(Exception):

@@ -2,25 +2,23 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Iterable
 from itertools import chain
-from typing import Any
+from typing import Any, TypedDict
 
 from faultline.faults.recorded_faults import history
 from provision.connect.hosts import Hosts, divided
-from provision.exit_codes import DONE, FAILED
-from provision.inventory.units import Typed, duration
-from provision.named_inventory import open_inventory
-from provision.output import print_answer, print_text
-
-LAST_SECONDS = 3600.0
+from provision.inventory.model import Inventory
+from provision.result import Listener, Result, reasons
 
 
-def faults(inventory_path: Typed, *, last: Typed, as_json: bool) -> int:
-    inventory = open_inventory(inventory_path)
-    seconds = LAST_SECONDS if last is None else duration(0).option("--last", last)
+class Faults(TypedDict):
+    faults: list[dict[str, Any]]
+    errors: dict[str, str]
+
+
+def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[Faults]:
     since = time.time() - seconds
     with Hosts(inventory) as hosts:
         by_host, failed = divided(
@@ -28,12 +26,11 @@ def faults(inventory_path: Typed, *, last: Typed, as_json: bool) -> int:
         )
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     for name, reason in errors.items():
-        print_text(f"{name}: {reason}", sys.stderr)
+        listener.warn(f"{name}: {reason}")
     found = sorted(chain(*by_host.values()), key=lambda fault: float(fault["began"]))
     texts = lines(found, lambda at: time.strftime("%H:%M:%S", time.localtime(at)))
     none = [f"no fault in the last {seconds:g} s{' on the hosts that answer' if errors else ''}"]
-    print_answer({"faults": found, "errors": errors}, texts or none, as_json=as_json)
-    return FAILED if errors else DONE
+    return Result(Faults(faults=found, errors=errors), texts or none, reasons(errors))
 
 
 def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> list[str]:

@@ -8,35 +8,35 @@ import secrets
 
 from faultline.faults import options, redis_server, remote, targets
 from faultline.faults.actions import begin, console_of, end, inject_once
-from faultline.faults.console import Console
+from faultline.faults.console import Console, Outcome
 from faultline.faults.registry import REGISTRY, fault_commands
 from faultline.faults.targets import Selection, Target
-from provision.confirmation import confirm
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts
 from provision.exit_codes import UsageError
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given
+from provision.result import Listener
 
 #: Time limit for a wipe, after which its timer ends it, seconds.
 WIPE_SECONDS = 60.0
 
 
 def kill_redis(
-    inventory_path: Typed,
+    inventory: Inventory,
     selection: Selection,
     *,
     primary: bool,
-    every: Typed,
+    every: Given,
     off: bool,
-    seconds: Typed,
+    seconds: Given,
     dry_run: bool,
-    as_json: bool,
-) -> int:
+    listener: Listener,
+) -> Outcome:
     if off:
         if every or seconds or selection.at_random:
             raise UsageError("--off ends the fault: allowed with --host only")
-        return end(inventory_path, "kill-redis", selection, as_json=as_json)
+        return end(inventory, "kill-redis", selection, listener=listener)
     if primary and (every or selection.host or selection.at_random):
         raise UsageError(
             "--primary: allowed without --host, --random and --every, which stay with one host"
@@ -44,12 +44,11 @@ def kill_redis(
     if every is None and seconds is not None:
         raise UsageError("--for: allowed with --every only; without, it is killed once")
     interval = None if every is None else options.EVERY.option("--every", every)
-    inventory = open_inventory(inventory_path)
     with Hosts(inventory) as hosts:
         if primary:
             selection = Selection(redis_server.primary(inventory, hosts).name)
         selected, seed = targets.of_kind(inventory, "kill-redis", selection)
-        console = console_of(as_json, seed)
+        console = console_of(listener, seed)
         if interval is None:
             return inject_once(hosts, console, "kill-redis", selected, dry_run)
         commands = [(target, fault_commands("kill-redis", target, interval)) for target in selected]
@@ -57,11 +56,10 @@ def kill_redis(
 
 
 def wipe_redis(
-    inventory_path: Typed, selection: Selection, *, yes: bool, dry_run: bool, as_json: bool
-) -> int:
-    inventory = open_inventory(inventory_path)
+    inventory: Inventory, selection: Selection, *, yes: bool, dry_run: bool, listener: Listener
+) -> Outcome:
     (target,), seed = targets.of_kind(inventory, "wipe-redis", selection)
-    console = console_of(as_json, seed, wiped=[], dry_run=dry_run)
+    console = console_of(listener, seed, wiped=[], dry_run=dry_run)
     lost = f"All that it holds is lost, on disk too. {redis_server.recovery_source(target)}."
     order = remote.order(
         REGISTRY["wipe-redis"],
@@ -75,7 +73,7 @@ def wipe_redis(
         console.print(f"  would run: {order.apply}")
         return console.finish()
     if not yes:
-        confirm("wipe-redis", f"Wipe the Redis of {target.host.name}? {lost}")
+        listener.confirm("wipe-redis", f"Wipe the Redis of {target.host.name}? {lost}")
 
     def work(connector: Connector, target: Target) -> int:
         process = remote.begin(connector, target.folder, order)

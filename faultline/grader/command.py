@@ -1,12 +1,15 @@
-"""`fab grade`: arguments as typed in, an exit code out."""
+"""The operation of `grade`."""
 
 from __future__ import annotations
 
 import os
 import shutil
 import signal
+from dataclasses import replace
 from importlib.util import find_spec
+from itertools import chain
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from faultline.grader import sandbox
 from faultline.grader.grades.points import read_points
@@ -15,68 +18,53 @@ from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement
-from provision.exit_codes import DONE, FAILED, UNKNOWN, UsageError
-from provision.inventory.units import Typed, count, duration, one_of
-from provision.output import print_text, sudo_command
+from provision.exit_codes import UsageError
+from provision.inventory.units import Given, Listed, Typed, listed, one_of
+from provision.output import sudo_command
 from provision.own_namespaces import is_only_user
+from provision.result import Listener, Result
 
-MOST_RUNS = 1000
+if TYPE_CHECKING:
+    from faultline.grader.grades.printed import Grades
 
 
-def grade_submissions(
+def grade(
     folder: str,
+    output: Path,
+    settings: Settings,
+    listener: Listener,
     *,
-    data: Typed,
-    runs: str,
-    all_runs: bool,
-    lab: Typed,
-    faults: Typed,
     points: Typed,
-    timeout: str,
-    seed: str,
-    jobs: Typed,
-    keep_client: bool,
-    output: str,
+    jobs: int | None,
     as_csv: bool,
-    as_json: bool,
-) -> int:
-    kinds = _faults(lab, faults)
-    settings = Settings(
-        faults=kinds,
-        runs=count(1, MOST_RUNS).option("--runs", runs),
-        seed=count().option("--seed", seed),
-        seconds=duration(1, 86400).option("--timeout", timeout),
-        keep_client=keep_client,
-        all_runs=all_runs,
-        data=os.path.abspath(data) if data else "",
-    )
-    values = read_points(points, kinds) if points else {}
+) -> Result[Grades]:
+    """Grade the submissions in a folder or archive, ``jobs`` runs at a time."""
+    values = read_points(points, settings.faults) if points else {}
     if not system_programs.is_linux():
         raise UsageError("submissions run in namespaces, which only Linux has")
     # Runs often wait, for a restarted Redis or a time limit: as many as cores keep these busy.
-    parallel = count(1, 100).option("--jobs", jobs) if jobs else len(os.sched_getaffinity(0))
+    parallel = jobs or len(os.sched_getaffinity(0))
     _check_machine()
     if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:  # unless started by nohup
         # A closed terminal is an interruption: unpacked submissions must not stay behind.
         signal.signal(signal.SIGHUP, signal.getsignal(signal.SIGTERM))
     from faultline.grader.grades.course import grade_folder  # noqa: PLC0415 - needs numpy
-    from faultline.grader.grades.printed import Printer  # noqa: PLC0415
+    from faultline.grader.grades.printed import Progress  # noqa: PLC0415
 
-    printer = Printer(values, as_csv=as_csv and not as_json, as_json=as_json)
-    results = grade_folder(folder, Path(output), settings, values, parallel, printer)
-    if not (as_json or as_csv):
-        print_text(f"grades and feedback: {output}/{GRADES}, {output}/{FEEDBACK}/")
-    return FAILED if "wrong" in results else DONE if results == {"correct"} else UNKNOWN
+    progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
+    result = grade_folder(folder, output, settings, values, parallel, progress)
+    where = f"grades and feedback: {output}/{GRADES}, {output}/{FEEDBACK}/"
+    return replace(result, text=() if as_csv else chain(result.text, [where]))
 
 
-def _faults(lab: Typed, faults: Typed) -> tuple[str, ...]:
+def faults_to_test(lab: Given, faults: Listed) -> tuple[str, ...]:
     """Return the faults to test. Raises UsageError."""
-    if lab and faults:
+    if lab is not None and faults:
         raise UsageError("--lab chooses the faults: leave out --faults")
-    if lab:
+    if lab is not None:
         return LABS[int(one_of(*map(str, LABS)).option("--lab", lab))]
     known = one_of(*FAULTS)
-    typed = (faults or ",".join(DEFAULT_FAULTS)).split(",")
+    typed = listed(faults or DEFAULT_FAULTS)
     return tuple(dict.fromkeys(known.option("--faults", fault) for fault in typed))
 
 

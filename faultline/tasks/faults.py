@@ -1,26 +1,33 @@
 """Commands that break something, and those that end it."""
 
-from collections.abc import Callable, Sequence
-from typing import Annotated, TypedDict, Unpack
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated, Any, TypedDict, Unpack
 
-from faultline.tasks.command import (
+from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.lasting import lasting
+from faultline.tasks.options import (
     DryRun,
     Duration,
     Hosts,
     Names,
+    Nested,
     Number,
-    Options,
     Percent,
     Seed,
-    Several,
     Text,
     Value,
-    command,
-    lasting,
 )
+from provision.inventory import units
+from provision.inventory.units import listed
+from provision.result import Result
 
-Links = Annotated[Several, Value("FROM:TO", ",")]
-Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", ",")]
+if TYPE_CHECKING:
+    from faultline.faults.console import Outcome
+    from faultline.faults.past_faults import Faults
+    from faultline.faults.targets import Selection
+
+Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
+Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", several=True)]
 For = Annotated[
     Duration, "fault duration, after which it ends by itself: 90 or 90s, 20m, 1h (default: 60 s)"
 ]
@@ -92,138 +99,182 @@ class AffectedProcess(TypedDict, total=False):
     host: OnlyHost
 
 
-def _select(typed: Options) -> None:
-    """Combine the options that select targets into one, a `Selection`."""
-    from faultline.faults.targets import Selection  # noqa: PLC0415 - only for these commands
+def _select(options: Mapping[str, Any]) -> "Selection":
+    from faultline.faults.targets import Selection
 
-    names = {"host": None, "worker": None, "all": False, "random": False, "seed": None}
-    names["process"] = None
-    typed["selection"] = Selection(*(typed.pop(name, value) for name, value in names.items()))
-
-
-def _of(kind: str) -> Callable[[Options], None]:
-    def prepare(typed: Options) -> None:
-        _select(typed)
-        typed["kind"] = kind
-
-    return prepare
+    texts = {name: str(value) for name, value in options.items()}
+    return Selection(
+        texts.get("host"), texts.get("worker"), "all" in texts, "random" in texts,
+        texts.get("seed"), texts.get("process"),
+    )  # fmt: skip
 
 
-def _shape(typed: Options) -> None:
-    """Combine the options for links into one, a `PartitionOptions`."""
-    from faultline.faults.network.options import PartitionOptions  # noqa: PLC0415 - as above
+def _plain(self: Commands, kind: str, options: Mapping[str, Any]) -> "Outcome":
+    from faultline.faults.commands import plain
 
-    others = ("inventory", "json", "for_", "dry_run", "unmeasured")
-    links = {name: typed.pop(name) for name in list(typed) if name not in others}
-    typed["shape"] = PartitionOptions(at_random=links.pop("random"), **links)
+    return plain(
+        self._open(),
+        kind,
+        _select(options),
+        seconds=options.get("for_"),
+        dry_run="dry_run" in options,
+        listener=self._listener,
+    )
 
 
-class FaultCommands:
+def _slow(self: Commands, kind: str, options: Mapping[str, Any]) -> "Outcome":
+    from faultline.faults.commands import slow
+
+    return slow(
+        self._open(),
+        kind,
+        _select(options),
+        cpu=options.get("cpu"),
+        to=options.get("to"),
+        seconds=options.get("for_"),
+        dry_run="dry_run" in options,
+        listener=self._listener,
+        unmeasured="unmeasured" in options,
+    )
+
+
+def _end(self: Commands, kind: str, options: Mapping[str, Any]) -> "Outcome":
+    from faultline.faults.actions import end
+
+    return end(self._open(), kind, _select(options), listener=self._listener)
+
+
+class FaultCommands(Commands):
     """Faults"""
 
-    @command("faultline.faults.commands.plain", _of("kill"))
-    def kill(self, **options: Unpack[Process]) -> None:
+    @own_process
+    @command
+    def kill(self, **options: Unpack[Process]) -> "Result[dict[str, Any]]":
         """Kill any process by SIGKILL; supervisord starts it again.
 
         Example: fab kill --process node --host h2
         """
+        return _plain(self, "kill", options)
 
     @lasting
-    @command("faultline.faults.commands.plain", _of("pause"))
-    def pause(self, **options: Unpack[LastingProcess]) -> None:
+    @own_process
+    @command
+    def pause(self, **options: Unpack[LastingProcess]) -> "Result[dict[str, Any]]":
         """Pause any process by SIGSTOP until a deadline.
 
         It resumes at the deadline or by resume.
 
         Example: fab pause --process node --host h2 --for 20
         """
+        return _plain(self, "pause", options)
 
-    @command("faultline.faults.actions.end", _of("pause"))
-    def resume(self, **options: Unpack[AffectedProcess]) -> None:
+    @own_process
+    @command
+    def resume(self, **options: Unpack[AffectedProcess]) -> "Result[dict[str, Any]]":
         """Resume paused processes.
 
         Example: fab resume --host h2
         """
+        return _end(self, "pause", options)
 
     @lasting
-    @command("faultline.faults.commands.slow", _of("slow"))
-    def slow(self, **options: Unpack[LimitedProcess]) -> None:
+    @own_process
+    @command
+    def slow(self, **options: Unpack[LimitedProcess]) -> "Result[dict[str, Any]]":
         """Limit the CPU time of any process, and measure the effect.
 
         The limit outlives restarts. It ends at its deadline or by restore.
 
         Example: fab slow --process node --cpu 10 --host h2
         """
+        return _slow(self, "slow", options)
 
-    @command("faultline.faults.actions.end", _of("slow"))
-    def restore(self, **options: Unpack[AffectedProcess]) -> None:
+    @own_process
+    @command
+    def restore(self, **options: Unpack[AffectedProcess]) -> "Result[dict[str, Any]]":
         """Remove CPU limits.
 
         Example: fab restore --process node
         """
+        return _end(self, "slow", options)
 
     @lasting
-    @command("faultline.faults.commands.plain", _of("stop"))
-    def stop(self, **options: Unpack[LastingProcess]) -> None:
+    @own_process
+    @command
+    def stop(self, **options: Unpack[LastingProcess]) -> "Result[dict[str, Any]]":
         """Stop any process until a deadline.
 
         It starts again at the deadline or by start.
 
         Example: fab stop --process node --host h2 --for 20
         """
+        return _plain(self, "stop", options)
 
-    @command("faultline.faults.actions.end", _of("stop"))
-    def start(self, **options: Unpack[AffectedProcess]) -> None:
+    @own_process
+    @command
+    def start(self, **options: Unpack[AffectedProcess]) -> "Result[dict[str, Any]]":
         """Start the processes that stop has stopped.
 
         Example: fab start --host h2
         """
+        return _end(self, "stop", options)
 
     @lasting
-    @command("faultline.faults.commands.slow", _of("slow-worker"))
-    def slow_worker(self, **options: Unpack[LimitedWorkers]) -> None:
+    @own_process
+    @command
+    def slow_worker(self, **options: Unpack[LimitedWorkers]) -> "Result[dict[str, Any]]":
         """Limit a worker's CPU time, and measure the effect.
 
         The limit outlives the worker's restarts. It ends at its deadline or by restore-worker.
 
         Example: fab slow-worker --cpu 50 --host h1 --worker 0 --for 120
         """
+        return _slow(self, "slow-worker", options)
 
-    @command("faultline.faults.actions.end", _of("slow-worker"))
-    def restore_worker(self, **options: Unpack[Affected]) -> None:
+    @own_process
+    @command
+    def restore_worker(self, **options: Unpack[Affected]) -> "Result[dict[str, Any]]":
         """Remove the CPU limits that slow-worker set.
 
         Example: fab restore-worker --host h1 --worker 0
         """
+        return _end(self, "slow-worker", options)
 
-    @command("faultline.faults.commands.plain", _of("kill-worker"))
-    def kill_worker(self, **options: Unpack[Workers]) -> None:
+    @own_process
+    @command
+    def kill_worker(self, **options: Unpack[Workers]) -> "Result[dict[str, Any]]":
         """Kill a worker by SIGKILL; supervisord starts it again.
 
         Another worker takes over its splits once their lease has expired.
 
         Example: fab kill-worker --random --seed 7
         """
+        return _plain(self, "kill-worker", options)
 
     @lasting
-    @command("faultline.faults.commands.plain", _of("pause-worker"))
-    def pause_worker(self, **options: Unpack[LastingWorkers]) -> None:
+    @own_process
+    @command
+    def pause_worker(self, **options: Unpack[LastingWorkers]) -> "Result[dict[str, Any]]":
         """Pause a worker by SIGSTOP until a deadline.
 
         It resumes at the deadline or by resume-worker.
 
         Example: fab pause-worker --host h1 --worker 0 --for 20
         """
+        return _plain(self, "pause-worker", options)
 
-    @command("faultline.faults.actions.end", _of("pause-worker"))
-    def resume_worker(self, **options: Unpack[Affected]) -> None:
+    @own_process
+    @command
+    def resume_worker(self, **options: Unpack[Affected]) -> "Result[dict[str, Any]]":
         """Resume paused workers.
 
         Example: fab resume-worker --host h1 --worker 0
         """
+        return _end(self, "pause-worker", options)
 
     @lasting
-    @command("faultline.faults.commands.crash_worker", _select)
+    @own_process
+    @command
     def crash_worker(
         self,
         *,
@@ -238,14 +289,28 @@ class FaultCommands:
         ] = None,
         off: Annotated[bool, "disarm the crash point"] = False,
         **options: Unpack[LastingWorkers],
-    ) -> None:
+    ) -> "Result[dict[str, Any]]":
         """Crash a worker at a crash point in its code.
 
         Example: fab crash-worker --at between-commits --host h1 --worker 0
         """
+        from faultline.faults.commands import crash_worker
+
+        return crash_worker(
+            self._open(),
+            _select(options),
+            at=at,
+            once=once,
+            probability=probability,
+            off=off,
+            seconds=options.get("for_"),
+            dry_run="dry_run" in options,
+            listener=self._listener,
+        )
 
     @lasting
-    @command("faultline.faults.redis_commands.kill_redis", _select)
+    @own_process
+    @command
     def kill_redis(
         self,
         *,
@@ -257,54 +322,83 @@ class FaultCommands:
         ] = None,
         off: Annotated[bool, "stop the kills started by --every"] = False,
         **options: Unpack[LastingProgram],
-    ) -> None:
+    ) -> "Result[dict[str, Any]]":
         """Kill a host's Redis by SIGKILL; it returns with its last save.
 
         Example: fab kill-redis --host h2 --every 2 --for 60
         """
+        from faultline.faults.redis_commands import kill_redis
+
+        return kill_redis(
+            self._open(),
+            _select(options),
+            primary=primary,
+            every=every,
+            off=off,
+            seconds=options.get("for_"),
+            dry_run="dry_run" in options,
+            listener=self._listener,
+        )
 
     @lasting
-    @command("faultline.faults.commands.plain", _of("stop-redis"))
-    def stop_redis(self, **options: Unpack[LastingProgram]) -> None:
+    @own_process
+    @command
+    def stop_redis(self, **options: Unpack[LastingProgram]) -> "Result[dict[str, Any]]":
         """Shut down a host's Redis until a deadline.
 
         It starts again at the deadline or by start-redis.
 
         Example: fab stop-redis --host h2 --for 30
         """
+        return _plain(self, "stop-redis", options)
 
-    @command("faultline.faults.actions.end", _of("stop-redis"))
-    def start_redis(self, *, host: OnlyHost = None) -> None:
+    @own_process
+    @command
+    def start_redis(self, *, host: OnlyHost = None) -> "Result[dict[str, Any]]":
         """Start the Redis servers that stop-redis stopped.
 
         Example: fab start-redis --host h2
         """
+        return _end(self, "stop-redis", {"host": host} if host is not None else {})
 
-    @command("faultline.faults.redis_commands.wipe_redis", _select)
+    @own_process
+    @command
     def wipe_redis(
         self,
         *,
         yes: Annotated[bool, "do not ask"] = False,
         **options: Unpack[Program],
-    ) -> None:
+    ) -> "Result[dict[str, Any]]":
         """Kill a host's Redis by SIGKILL, and delete its files.
 
         supervisord starts it again, empty.
 
         Example: fab wipe-redis --host h2
         """
+        from faultline.faults.redis_commands import wipe_redis
 
-    @command("faultline.faults.commands.plain", _of("kill-driver"))
-    def kill_driver(self, **options: Unpack[Program]) -> None:
+        return wipe_redis(
+            self._open(),
+            _select(options),
+            yes=yes,
+            dry_run="dry_run" in options,
+            listener=self._listener,
+        )
+
+    @own_process
+    @command
+    def kill_driver(self, **options: Unpack[Program]) -> "Result[dict[str, Any]]":
         """Kill a host's driver by SIGKILL; supervisord starts it again.
 
         The new driver continues from the manifest on disk.
 
         Example: fab kill-driver --random --seed 7
         """
+        return _plain(self, "kill-driver", options)
 
     @lasting
-    @command("faultline.faults.network.commands.partition", _shape)
+    @own_process
+    @command
     def partition(
         self,
         *,
@@ -312,7 +406,9 @@ class FaultCommands:
             Hosts, "hosts to cut off from every other host: h2,h3 (default: the last)"
         ] = None,
         groups: Annotated[
-            Several, Value("GROUPS", "|"), "groups that stay connected inside: 'h1|h2,h3'"
+            Nested,
+            Value("GROUPS", several=True, joint=","),
+            "groups that stay connected inside: 'h1|h2,h3'",
         ] = None,
         one_way: Annotated[Links, "one-way cuts: h1:h2 drops packets from h1 to h2"] = None,
         links: Annotated[
@@ -335,34 +431,68 @@ class FaultCommands:
         unmeasured: Annotated[bool, "do not measure the effect"] = False,
         for_: For = None,
         dry_run: DryRun = False,
-    ) -> None:
+    ) -> "Result[dict[str, Any]]":
         """Cut or slow links between hosts, and measure the effect.
 
         Partitions add up. Each ends at its deadline or by heal.
 
         Example: fab partition --groups 'h1|h2,h3' --for 120
         """
+        from faultline.faults.network.commands import partition
+        from faultline.faults.network.options import PartitionOptions
 
-    @command("faultline.faults.past_faults.faults")
+        def text(given: Any, separator: str = ",") -> str | None:
+            return None if given is None else separator.join(listed(given, None))
+
+        shape = PartitionOptions(
+            text(isolate),
+            text(groups, "|"),
+            text(one_way),
+            text(links),
+            ring,
+            random,
+            text(seed),
+            text(loss),
+            rate,
+            text(delay),
+            text(jitter),
+            text(port),
+        )
+        return partition(
+            self._open(),
+            shape,
+            seconds=for_,
+            dry_run=dry_run,
+            listener=self._listener,
+            unmeasured=unmeasured,
+        )
+
+    @command
     def faults(
         self,
         *,
         last: Annotated[Duration, "how long ago they may have ended: 90, 20m (default: 1h)"] = None,
-    ) -> None:
+    ) -> "Result[Faults]":
         """List the latest faults with their begin and end.
 
         Exit code 1: a host does not answer.
 
         Example: fab faults --last 10m
         """
+        from faultline.faults.past_faults import faults
 
-    @command("faultline.control.commands.heal.heal")
+        return faults(
+            self._open(), units.duration(0).optional("--last", last, 3600.0), self._listener
+        )
+
+    @own_process
+    @command
     def heal(
         self,
         *,
         only: Annotated[Names, "fault IDs from fab status: partition-1a2b3c,..."] = None,
         all: Annotated[bool, "end all faults, not only partitions"] = False,
-    ) -> None:
+    ) -> "Result[dict[str, Any]]":
         """End partitions, and prove that all hosts connect again.
 
         It also says how many splits of the latest job each replica misses.
@@ -371,3 +501,7 @@ class FaultCommands:
 
         Example: fab heal --all
         """
+        from faultline.control.operations.heal import tell_drift
+        from faultline.faults.network.commands import heal
+
+        return heal(self._open(), only=only, listener=self._listener, all=all, then=tell_drift)

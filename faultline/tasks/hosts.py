@@ -1,49 +1,97 @@
 """Commands about hosts."""
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
-from faultline.tasks.command import Duration, File, Job, Limit, Number, Text, command
+from faultline.control import options as allowed
+from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.options import (
+    Duration,
+    Hosts,
+    Job,
+    Limit,
+    Number,
+    Text,
+)
+from provision.exit_codes import UsageError
+from provision.inventory import units
+from provision.named_inventory import named_host, named_hosts
+from provision.own_namespaces import NoNamespaces
+from provision.result import Result
+
+if TYPE_CHECKING:
+    from faultline.control.operations.checkpoint import Checkpoints
+    from faultline.control.operations.connect import Place
+    from faultline.control.operations.logs import Log
+    from faultline.control.operations.own_programs import Readiness
+    from faultline.control.status.gathering import Status
+    from provision.commands import Findings
+    from provision.report import Recap
+    from provision.shell import Ran
 
 
-class HostCommands:
+class HostCommands(Commands):
     """Hosts"""
 
-    @command("provision.commands.provision")
+    @own_process
+    @command
     def provision(
         self,
         *,
         limit: Limit = None,
         check: Annotated[bool, "print what would change, change nothing"] = False,
         diff: Annotated[bool, "show how files differ"] = False,
-    ) -> None:
+    ) -> "Result[Recap]":
         """Create or update the hosts; a second run changes nothing.
 
         Example: fab provision --check --diff --limit h1,h2
         """
+        from provision import commands
 
-    @command("provision.commands.destroy")
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--limit", limit)
+        return commands.provision(inventory, hosts, self._listener, check=check, diff=diff)
+
+    @own_process
+    @command
     def destroy(
         self,
         *,
         limit: Limit = None,
         yes: Annotated[bool, "do not ask"] = False,
         orphans: Annotated[bool, "remove only orphans: hosts no longer in the inventory"] = False,
-    ) -> None:
+    ) -> "Result[Recap]":
         """Remove what provision made, and nothing else.
 
         Debian packages stay.
 
         Example: fab destroy --yes
         """
+        from provision import commands
 
-    @command("provision.commands.doctor")
-    def doctor(self) -> None:
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--limit", limit)
+        if orphans and limit is not None:
+            raise UsageError(
+                "--orphans: hosts of --limit are in the inventory, and orphans are not"
+            )
+        return commands.destroy(inventory, [] if orphans else hosts, self._listener, yes=yes)
+
+    @own_process
+    @command
+    def doctor(self) -> "Result[Findings]":
         """Check this machine, and list what earlier runs left on it.
 
         Example: fab doctor --json
         """
+        from provision import commands
 
-    @command("faultline.control.commands.status.status", all="everything")
+        try:
+            inventory = self._open()
+        except NoNamespaces:  # one finding among others
+            inventory = self._open(reaches_hosts=False)
+        return commands.doctor(inventory)
+
+    @command
     def status(
         self,
         *,
@@ -53,86 +101,136 @@ class HostCommands:
             Duration, "refresh interval of --watch: 2 or 2s, 500ms, 1m (default: 2 s)"
         ] = None,
         all: Annotated[bool, "show everything; on a terminal the default is one screen"] = False,
-    ) -> None:
+    ) -> "Result[Status]":
         """Show the latest job, replicas, workers, faults and processes.
 
         Exit code 1: a host or a replica does not answer.
 
         Example: fab status --watch
         """
+        from faultline.control.operations.status import status
 
-    @command("faultline.control.commands.own_programs.wait_ready")
+        inventory, pause = self._open(), allowed.EVERY.optional("--every", every, 2.0)
+        return status(
+            inventory, job or "", self._listener, every=pause if watch else None, everything=all
+        )
+
+    @command
     def wait_ready(
         self,
         *,
         timeout: Annotated[Duration, "longest wait: 90 or 90s, 20m (default: 60 s)"] = None,
-    ) -> None:
+    ) -> "Result[Readiness]":
         """Wait until all processes run, and your own programs are ready.
 
         Exit code 1: some are not.
 
         Example: fab wait-ready --timeout 20
         """
+        from faultline.control.operations.own_programs import READY_SECONDS, wait_ready
 
-    @command("faultline.control.commands.own_programs.restart")
+        seconds = units.duration(0).optional("--timeout", timeout, READY_SECONDS)
+        return wait_ready(self._open(), seconds, self._listener)
+
+    @command
     def restart(
         self,
         *,
         process: Annotated[Text, "only this program (default: all of your own)"] = None,
-        host: Annotated[Text, "only on this host (default: all)"] = None,
+        host: Annotated[Hosts, "only on these hosts (default: all)"] = None,
         empty: Annotated[bool, "delete the programs' logs, and what is in their folders"] = False,
-    ) -> None:
+    ) -> "Result[Readiness]":
         """Start your own programs anew, and wait until they are ready.
 
         Exit code 1: some are not ready after 60 s.
 
         Example: fab restart --empty
         """
+        from faultline.control.operations.own_programs import restart
 
-    @command("faultline.control.commands.logs.logs", host="host_name", lines="count")
+        inventory = self._open()
+        hosts = named_hosts(inventory, "--host", host)
+        return restart(inventory, hosts, process, self._listener, empty=empty)
+
+    @command
     def logs(
         self,
         *,
-        host: Annotated[Text, "host name"] = None,
+        host: Annotated[Hosts, "host name; with --job also several"] = None,
         process: Annotated[Text, "process name as in `fab status`, or supervisord"] = None,
         job: Annotated[
             Text, "instead of --process: a map-reduce job whose app output to show"
         ] = None,
         follow: Annotated[bool, "keep printing new lines until Ctrl-C"] = False,
         lines: Annotated[Number, "number of last lines to show (default: 100)"] = 100,
-    ) -> None:
+    ) -> "Result[Log]":
         """Show a program's log on a host.
 
         Example: fab logs --host h1 --process worker-0 --follow
         """
+        from faultline.control.operations import logs
 
-    @command("faultline.control.commands.connect.connect")
-    def connect(self, *, host: Annotated[Text, "host name (default: the first)"] = None) -> None:
+        if follow and not self._listener.is_person:
+            raise UsageError("--json: not with --follow, which never ends")
+        inventory, count = self._open(), units.count(0, 999_999).option("--lines", lines)
+        if job is not None:
+            if process or follow:
+                raise UsageError(
+                    "--job: not with --process or --follow; tasks' logs are shown as they are"
+                )
+            hosts = named_hosts(inventory, "--host", host)
+            return logs.of_tasks(inventory, hosts, job, count, self._listener)
+        if process is None and len(inventory.programs) == 1:
+            process = inventory.programs[0].name
+        if process is None or (host is None and len(inventory.hosts) > 1):
+            raise UsageError(
+                "needed are --host and --process: fab logs --host h1 --process worker-0"
+            )
+        one = named_host(inventory, "--host", host)
+        if follow:
+            return logs.follow(inventory, one, process, count, self._listener)
+        return logs.of_program(inventory, one, process, count)
+
+    @command
+    def connect(
+        self, *, host: Annotated[Text, "host name (default: the first)"] = None
+    ) -> "Result[Place]":
         """Show how to read a host's Redis with redis-cli or Python.
 
         The Redis user `reader` may read, and do nothing else.
 
         Example: fab connect --host h1
         """
+        from faultline.control.operations.connect import connect
 
-    @command("faultline.control.commands.checkpoint.checkpoint")
+        inventory = self._open_counting()
+        return connect(
+            inventory, named_host(inventory, "--host", host, inventory.redis_hosts), self._listener
+        )
+
+    @command
     def checkpoint(
-        self, *, host: Annotated[Text, "only this host's Redis (default: all)"] = None
-    ) -> None:
+        self, *, host: Annotated[Hosts, "only the Redis of these hosts (default: all)"] = None
+    ) -> "Result[Checkpoints]":
         """Save every Redis to disk now.
 
         Prints duration and size of each checkpoint. Exit code 1: one failed.
 
         Example: fab checkpoint --host h2
         """
+        from faultline.control.operations.checkpoint import checkpoint
 
-    @command("provision.shell.run", command="command_line")
+        inventory = self._open_counting()
+        return checkpoint(inventory, named_hosts(inventory, "--host", host, inventory.redis_hosts))
+
+    @own_process
+    @command
     def exec(
         self,
         command: Annotated[Text, "program with its arguments, or a command line in quotes"] = None,
         *,
         host: Annotated[Text, "run it in this host's network"] = None,
-    ) -> None:
+    ) -> "Result[Ran]":
         """Run a program where this machine's hosts are, as root of them.
 
         Without root, hosts in namespaces are in ones of your own, which other programs do not
@@ -140,25 +238,25 @@ class HostCommands:
 
         Example: fab exec --host h1 ip address
         """
+        from provision import shell
 
-    @command("provision.shell.shell")
-    def shell(self, *, host: Annotated[Text, "open it in this host's network"] = None) -> None:
+        inventory = self._open()
+        if command is None:
+            raise UsageError("the program is missing: fab exec --host h1 ip address")
+        one = named_host(inventory, "--host", host) if host else None
+        return shell.run(inventory, one, command, self._listener)
+
+    @command
+    def shell(
+        self, *, host: Annotated[Text, "open it in this host's network"] = None
+    ) -> "Result[Ran]":
         """Open a shell where this machine's hosts are, as `fab exec` does.
 
         Example: fab shell
         """
+        from provision import shell
 
-    @command("faultline.dashboard.commands.dashboard")
-    def dashboard(
-        self,
-        *,
-        port: Annotated[Number, "port; 0 picks a free one (default: 8787)"] = 8787,
-        token_file: Annotated[File, "file with the access token (default: random token)"] = None,
-        open: Annotated[bool, "show the page in a browser"] = False,
-    ) -> None:
-        """Serve a web page that watches, breaks and heals the cluster.
-
-        It also serves metrics for Prometheus.
-
-        Example: fab dashboard --open
-        """
+        inventory = self._open()
+        shell.shell(
+            inventory, named_host(inventory, "--host", host) if host else None, self._listener
+        )

@@ -1,20 +1,33 @@
 """Commands that start, change and end jobs."""
 
-from typing import Annotated
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
-from faultline.tasks.command import (
+from faultline.control import options as allowed
+from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.options import (
     DryRun,
     Duration,
     File,
-    Files,
     Globs,
     Job,
     Number,
     Seed,
+    Several,
     Text,
     Value,
-    command,
 )
+from provision.exit_codes import UsageError
+from provision.inventory.units import listed
+from provision.result import Result
+
+if TYPE_CHECKING:
+    from faultline.control.operations.job_list import Deleted, Jobs
+    from faultline.control.operations.jobs import JobResult
+    from faultline.control.operations.map_reduce import Output
+    from faultline.control.operations.revising import Retried
+    from faultline.control.operations.stream import Ended, StreamResult
 
 Tokenizer = Annotated[Text, "tokenizer: whitespace (default), letters, tweets-csv"]
 EncodingErrors = Annotated[
@@ -30,10 +43,86 @@ Repair = Annotated[
 Top = Annotated[Number, "number of words to show at the end; 0 for none, or all (default: 10)"]
 
 
-class JobCommands:
+class JobOptions(TypedDict, total=False):
+    name: Annotated[Text, "job name (default: generated); an existing name attaches to that job"]
+    tokenizer: Tokenizer
+    encoding_errors: EncodingErrors
+    split_size: Annotated[
+        Number, Value("SIZE"), "split size: auto (default), or bytes: 65536, 8MB (10^6), 8MiB"
+    ]
+    local: Annotated[bool, "hosts hold different files: each counts its own that match"]
+    no_speculation: Annotated[bool, "do not run speculative copies of slow splits (to compare)"]
+    write_quorum: Annotated[
+        Number,
+        "number of replicas that must acknowledge a commit (default: from the inventory)",
+    ]
+    workers: Annotated[Number, "number of workers, taken from hosts in turn (default: all)"]
+    publish: Annotated[
+        Number,
+        "size of the published sorted set: N most frequent words, all, or auto (default): 100000",
+    ]
+    commit: Annotated[
+        Text,
+        Value("METHOD"),
+        "commit method: delta (default); fcall, pipeline, per-word to compare, only with"
+        " replication = single",
+    ]
+    update: Annotated[bool, "update job --name: count new and changed files, retract deleted ones"]
+    repair: Repair
+
+
+class StreamOptions(TypedDict, total=False):
+    watch: Annotated[
+        File, "folder to watch instead of --input; each new file is sent once complete"
+    ]
+    rate: Annotated[Number, "files per second, or max: measure the highest sustainable rate"]
+    ramp: Annotated[
+        Text,
+        "linear ramp instead of --rate: 20:200:60 rises from 20 to 200 files/s in 60 s",
+    ]
+    duration: Annotated[
+        Duration,
+        "stream duration: 90s, 10m (default: until every file is sent; with --loop 10m)",
+    ]
+    loop: Annotated[bool, "after the last file begin again with the first"]
+    poisson: Annotated[bool, "Poisson arrivals with --rate as mean"]
+    seed: Seed
+    batch: Annotated[
+        Number,
+        "files sent together, at the same mean rate (default: 1); with tweets-csv: tweets per"
+        " input",
+    ]
+    policy: Annotated[
+        Text,
+        "policy at the --in-flight limit: block (default) delays files, shed drops them, scale"
+        " delays them and adds workers",
+    ]
+    in_flight: Annotated[Number, "maximum number of files sent but not yet counted (default: 5000)"]
+    window: Annotated[
+        Duration, "window length (10s, 1m): also keep each window's most frequent words"
+    ]
+
+
+class TaskOptions(TypedDict, total=False):
+    reader: Annotated[Text, "record type: lines, numbered-lines, file, chunk (default: the app's)"]
+    maps: Annotated[
+        Number,
+        "approximate number of map tasks (default: one per 16 MiB; with cluster: by its workers)",
+    ]
+    reduces: Annotated[Number, "number of reduce tasks, one output file each (default: 1)"]
+    name: Annotated[Text, "with cluster: job name (default: generated)"]
+    no_speculation: Annotated[
+        bool, "with cluster: no speculative copies of slow tasks (to compare)"
+    ]
+    task_timeout: Annotated[Duration, "with cluster: time limit of a task: 90s, 10m (default: 10m)"]
+    folder: Annotated[File, "folder for intermediate files (default: beside the output)"]
+    skip_bad_records: Annotated[Number, "number of failing records each map task may skip"]
+
+
+class JobCommands(Commands):
     """Jobs"""
 
-    @command("faultline.control.commands.jobs.start_job", input="inputs")
+    @command
     def start_job(
         self,
         *,
@@ -41,46 +130,11 @@ class JobCommands:
             Globs,
             "files to count: a quoted glob, repeatable; ** matches subfolders, {a,b} a or b",
         ] = (),
-        name: Annotated[
-            Text, "job name (default: generated); an existing name attaches to that job"
-        ] = None,
         top: Top = None,
-        tokenizer: Tokenizer = None,
-        encoding_errors: EncodingErrors = None,
-        split_size: Annotated[
-            Number, Value("SIZE"), "split size: auto (default), or bytes: 65536, 8MB (10^6), 8MiB"
-        ] = None,
-        local: Annotated[
-            bool, "hosts hold different files: each counts its own that match"
-        ] = False,
-        no_speculation: Annotated[
-            bool, "do not run speculative copies of slow splits (to compare)"
-        ] = False,
-        write_quorum: Annotated[
-            Number,
-            "number of replicas that must acknowledge a commit (default: from the inventory)",
-        ] = None,
-        workers: Annotated[
-            Number, "number of workers, taken from hosts in turn (default: all)"
-        ] = None,
-        publish: Annotated[
-            Number,
-            "size of the published sorted set: N most frequent words, all, or auto (default):"
-            " 100000",
-        ] = None,
-        commit: Annotated[
-            Text,
-            Value("METHOD"),
-            "commit method: delta (default); fcall, pipeline, per-word to compare, only with"
-            " replication = single",
-        ] = None,
-        update: Annotated[
-            bool, "update job --name: count new and changed files, retract deleted ones"
-        ] = False,
         replace: Annotated[bool, "delete the ended job --name and count all files anew"] = False,
         no_wait: Annotated[bool, "return when the job has started"] = False,
-        repair: Repair = None,
-    ) -> None:
+        **options: Unpack[JobOptions],
+    ) -> "Result[JobResult]":
         """Count the words of files, and show the most frequent ones.
 
         Without --input and --name it counts [job] input of the inventory. Without
@@ -91,67 +145,87 @@ class JobCommands:
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
+        from faultline.control.jobs import input_patterns, revise_job
+        from faultline.control.jobs.options import job_request
+        from faultline.control.operations import jobs, revising
 
-    @command("faultline.control.commands.stream.stream", input="inputs")
+        inventory, listener, wait = self._open(), self._listener, not no_wait
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        inputs, name, update = listed(input, None), options.get("name"), options.get("update")
+        if input == [] and not name:
+            raise UsageError("input is an empty list: name the files")
+        if not inputs and name is None and not (replace or update):
+            if inventory.job.input:
+                inputs = [inventory.job.input]
+                named = input_patterns.format_globs(inventory.job.input)
+                listener.say(f"counting {named}, the [job] input of {inventory.path}")
+                listener.say("other files: fab start-job --input '/path/*.txt'")
+            elif not options.keys() & {"split_size", "local", "commit"}:
+                request = job_request(inventory, [], **options | {"name": "sample"})
+                return jobs.start_sample(inventory, request, listener, top=words, wait=wait)
+        request = job_request(inventory, inputs, **options)
+        if replace and (update or not name or not inputs):
+            raise UsageError(
+                "--replace: it needs --name NAME and --input '/path/*.txt', and no --update: the"
+                " job of that name is deleted, and these files are counted anew"
+            )
+        if update:
+            change = partial(revise_job.update, request=request)
+            return revising.revise(inventory, change, listener, top=words, wait=wait)
+        return jobs.start_job(inventory, request, listener, top=words, wait=wait, anew=replace)
+
+    @command
     def stream(
         self,
         *,
         input: Annotated[Globs, "files to send: a quoted glob; repeatable"] = (),
-        watch: Annotated[
-            File, "folder to watch instead of --input; each new file is sent once complete"
-        ] = None,
-        rate: Annotated[
-            Number, "files per second, or max: measure the highest sustainable rate"
-        ] = None,
-        ramp: Annotated[
-            Text,
-            "linear ramp instead of --rate: 20:200:60 rises from 20 to 200 files/s in 60 s",
-        ] = None,
-        duration: Annotated[
-            Duration,
-            "stream duration: 90s, 10m (default: until every file is sent; with --loop 10m)",
-        ] = None,
-        loop: Annotated[bool, "after the last file begin again with the first"] = False,
-        poisson: Annotated[bool, "Poisson arrivals with --rate as mean"] = False,
-        seed: Seed = None,
-        batch: Annotated[
-            Number,
-            "files sent together, at the same mean rate (default: 1); with tweets-csv: tweets per"
-            " input",
-        ] = None,
-        policy: Annotated[
-            Text,
-            "policy at the --in-flight limit: block (default) delays files, shed drops them, scale"
-            " delays them and adds workers",
-        ] = None,
-        in_flight: Annotated[
-            Number, "maximum number of files sent but not yet counted (default: 5000)"
-        ] = None,
-        window: Annotated[
-            Duration, "window length (10s, 1m): also keep each window's most frequent words"
-        ] = None,
         name: Annotated[Text, "stream name (default: generated)"] = None,
         tokenizer: Tokenizer = None,
         encoding_errors: EncodingErrors = None,
         top: Top = None,
         no_wait: Annotated[bool, "return when the stream has started"] = False,
         repair: Repair = None,
-    ) -> None:
+        **options: Unpack[StreamOptions],
+    ) -> "Result[StreamResult]":
         """Send files at a given rate, and measure how long each takes.
 
         The schedule never waits, so every delay shows as latency. Ctrl-C ends the stream.
 
         Example: fab stream --input '/data/books/**/*.txt' --rate 50 --loop --duration 60
         """
+        from faultline.control.jobs.options import job_request
+        from faultline.control.operations import stream
+        from faultline.control.stream.options import as_stream, stream_options
 
-    @command("faultline.control.commands.stream.end_stream")
-    def end_stream(self, *, job: Job = None) -> None:
+        inventory, inputs = self._open(), listed(input, None)
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        finds_rate = options.get("rate") == "max"
+        settings = stream_options(**options | {"rate": 1} if finds_rate else options)
+        if bool(inputs) == bool(settings.watch):
+            raise UsageError(
+                "say which files to send, by one of --input '/path/*.txt' and --watch /path"
+            )
+        job = job_request(
+            inventory, inputs or [f"{settings.watch}/*"], name=name, tokenizer=tokenizer,
+            encoding_errors=encoding_errors, repair=repair,
+        )  # fmt: skip
+        request = as_stream(inventory, job, settings)
+        if finds_rate:
+            return stream.highest_rate(inventory, request, self._listener)
+        return stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
+
+    @command
+    def end_stream(self, *, job: Job = None) -> "Result[Ended]":
         """End a stream: send no more files; count those sent.
 
         Example: fab end-stream --job clicks
         """
+        from faultline.control.operations.stream import end_stream
 
-    @command("faultline.control.commands.map_reduce.map_reduce")
+        return end_stream(self._open(), job or "")
+
+    @own_process
+    @command
     def map_reduce(
         self,
         *,
@@ -160,46 +234,47 @@ class JobCommands:
         ] = None,
         input: Annotated[Globs, "input files: a quoted glob; repeatable"] = (),
         output: Annotated[File, "a new folder, or a URL such as s3://bucket/words"] = None,
-        arg: Annotated[Files, "KEY=VALUE, an argument of the app; repeatable"] = (),
-        reader: Annotated[
-            Text, "record type: lines, numbered-lines, file, chunk (default: the app's)"
-        ] = None,
-        maps: Annotated[
-            Number,
-            "approximate number of map tasks (default: one per 16 MiB; with cluster: by its"
-            " workers)",
-        ] = None,
-        reduces: Annotated[
-            Number, "number of reduce tasks, one output file each (default: 1)"
-        ] = None,
+        arg: Annotated[
+            Mapping[str, object] | Several,
+            Value(several=True, joint="="),
+            "KEY=VALUE, an argument of the app; repeatable",
+        ] = (),
         engine: Annotated[
             Text, "engine: sequential (default), cluster, processes, dask, spark, ray"
-        ] = None,
-        name: Annotated[Text, "with cluster: job name (default: generated)"] = None,
-        no_speculation: Annotated[
-            bool, "with cluster: no speculative copies of slow tasks (to compare)"
-        ] = False,
-        task_timeout: Annotated[
-            Duration, "with cluster: time limit of a task: 90s, 10m (default: 10m)"
-        ] = None,
-        folder: Annotated[
-            File, "folder for intermediate files (default: beside the output)"
         ] = None,
         address: Annotated[
             Text,
             "address of the Dask scheduler, Spark master or Ray cluster (default: start one here)",
         ] = None,
-        skip_bad_records: Annotated[
-            Number, "number of failing records each map task may skip"
-        ] = None,
         keep: Annotated[File, "folder for readable copies of the intermediate files"] = None,
-    ) -> None:
+        **options: Unpack[TaskOptions],
+    ) -> "Result[Output]":
         """Run your own map and reduce functions over files.
 
         Example: fab map-reduce --app grep --arg pattern=whale --input '/data/*' --output found
         """
+        from faultline.control.operations import map_reduce
 
-    @command("faultline.control.commands.jobs.retract", input="inputs")
+        inputs, arguments = listed(input, None), listed(arg, None)
+        for name, value in (("app", app), ("input", inputs), ("output", output)):
+            if not value:
+                raise UsageError(f"--{name} is missing; see: fab --help map-reduce")
+        file = map_reduce.app_file(str(app))
+        if engine != "cluster":
+            for name in sorted(options.keys() & {"name", "no_speculation", "task_timeout"}):
+                raise UsageError(f"--{name.replace('_', '-')}: only with --engine cluster")
+            values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
+            values |= {"engine": engine, "address": address, "keep": keep}
+            return map_reduce.on_this_machine(values, self._listener)
+        if address or keep:
+            raise UsageError(f"--{'address' if address else 'keep'}: not with --engine cluster")
+        from faultline.control.mapreduce.request import request
+
+        inventory = self._open()
+        job = request(inventory, file, inputs, str(output), arg=arguments, **options)
+        return map_reduce.on_cluster(inventory, job, self._listener)
+
+    @command
     def retract(
         self,
         *,
@@ -208,29 +283,43 @@ class JobCommands:
         ] = (),
         job: Job = None,
         no_wait: Annotated[bool, "return when it has begun"] = False,
-    ) -> None:
+    ) -> "Result[JobResult]":
         """Remove some files' counts from a job's result.
 
         Example: fab retract --input '/data/books/draft-*.txt' --job books
         """
+        from faultline.control.jobs import input_patterns, revise_job
+        from faultline.control.operations.revising import revise
 
-    @command("faultline.control.commands.jobs.retry_dead")
-    def retry_dead(self, *, job: Job = None) -> None:
+        inventory = self._open()
+        if not (inputs := listed(input, None)):
+            raise UsageError("--input is missing: name the files to retract, --input '/path/*.txt'")
+        change = partial(revise_job.retract, name=job or "", pattern=input_patterns.joined(inputs))
+        return revise(inventory, change, self._listener, wait=not no_wait)
+
+    @command
+    def retry_dead(self, *, job: Job = None) -> "Result[Retried]":
         """Retry a job's dead splits after fixing the cause.
 
         Example: fab retry-dead --job books
         """
+        from faultline.control.operations.revising import retry_dead
 
-    @command("faultline.control.commands.job_list.jobs")
-    def jobs(self) -> None:
+        return retry_dead(self._open(), job or "")
+
+    @command
+    def jobs(self) -> "Result[Jobs]":
         """List all jobs: state, files, bytes, words, age and memory.
 
         Exit code 1: a host does not answer.
 
         Example: fab jobs --json
         """
+        from faultline.control.operations.job_list import jobs
 
-    @command("faultline.control.commands.job_list.delete_job")
+        return jobs(self._open())
+
+    @command
     def delete_job(
         self,
         *,
@@ -240,17 +329,36 @@ class JobCommands:
         ] = None,
         all_but: Annotated[Number, "delete ended jobs, except the N newest jobs: 10"] = None,
         dry_run: DryRun = False,
-    ) -> None:
+    ) -> "Result[Deleted]":
         """Delete ended jobs from every Redis and every host.
 
         An unreachable host deletes them when it returns.
 
         Example: fab delete-job --older-than 7d
         """
+        from faultline.control.operations.job_list import delete_job, delete_old
 
-    @command("faultline.control.commands.job_list.cancel_job")
-    def cancel_job(self, *, job: Annotated[Text, "job name"] = None) -> None:
+        inventory = self._open()
+        if [job, older_than, all_but].count(None) != 2 or job == "":
+            raise UsageError(
+                "say which jobs, by one of --job NAME, --older-than 7d (ended jobs that started"
+                " before then) and --all-but 10 (ended jobs that are not among the latest 10)"
+            )
+        if job:
+            return delete_job(inventory, job, dry_run=dry_run)
+        age = allowed.AGE.optional("--older-than", older_than, None)
+        kept = allowed.ROWS.optional("--all-but", all_but, None)
+        return delete_old(inventory, age, kept, dry_run=dry_run)
+
+    @command
+    def cancel_job(self, *, job: Annotated[Text, "job name"] = None) -> "Result[Deleted]":
         """End a running job, and delete its counts.
 
         Example: fab cancel-job --job books
         """
+        from faultline.control.operations.job_list import delete_job
+
+        inventory = self._open()
+        if not job:
+            raise UsageError("--job is missing: name the job to end, --job NAME")
+        return delete_job(inventory, job, running=True)

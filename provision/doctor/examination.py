@@ -12,7 +12,7 @@ import secrets
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from cgroups.detect import hierarchy
@@ -55,9 +55,6 @@ class Finding:
     subject: str
     text: str
     fix: str = ""
-
-    def as_dict(self) -> dict[str, Any]:
-        return asdict(self)
 
 
 def examine(inventory: Inventory) -> Iterator[Finding]:

@@ -7,14 +7,20 @@ A size is bytes, or MB (10^6 bytes), MiB (2^20) and the like. A duration is seco
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from datetime import timedelta
+from os import PathLike
 from typing import Generic, TypeVar
 
 from provision.exit_codes import UsageError
 
 #: An option as typed in; None if it was left out.
 Typed = str | None
+#: A quantity as typed in, or as a program has it; None if it was left out.
+Given = str | float | timedelta | None
+#: Items in one text or in a list; None if they were left out.
+Listed = str | float | PathLike[str] | Iterable[object] | None
 
 T_co = TypeVar("T_co", covariant=True)
 W = TypeVar("W")
@@ -35,18 +41,31 @@ class Quantity(Generic[T_co]):
     parse: Callable[[str], T_co]
     allowed: str
 
-    def option(self, name: str, typed: str) -> T_co:
+    def option(self, name: str, given: Given) -> T_co:
         """Return the value of an option. Raises UsageError."""
         try:
-            return self.parse(typed)
+            return self.parse(str(given))
         except ValueError:
-            raise UsageError(f"{name} {typed!r}: allowed is {self.allowed}") from None
+            raise UsageError(f"{name} {str(given)!r}: allowed is {self.allowed}") from None
+
+    def optional(self, name: str, given: Given, default: W) -> T_co | W:
+        """Return the value of an option, or ``default`` if it was left out. Raises UsageError."""
+        return default if given is None else self.option(name, given)
 
     def or_word(self, word: str, value: W) -> Quantity[T_co | W]:
         """Return a quantity that also accepts a word, which stands for `value`."""
         return Quantity(
             lambda text: value if text == word else self.parse(text), f"{word}, or {self.allowed}"
         )
+
+
+def listed(given: Listed, separator: str | None = ",") -> list[str]:
+    """Return the items of `h1,h2` or of ["h1", "h2"]. Without a separator a text is one item."""
+    is_one = isinstance(given, str) or not isinstance(given, Iterable)
+    items = [] if given is None else [str(given)] if is_one else map(str, given)  # type: ignore[arg-type]
+    if separator is None:
+        return list(items)
+    return [word.strip() for item in items for word in item.split(separator)]
 
 
 def one_of(*words: str) -> Quantity[str]:

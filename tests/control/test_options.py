@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from faultline.control.commands.jobs import job_request
 
 from faultline.control import options
-from faultline.control.commands.jobs import job_request
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory, load
 

@@ -9,8 +9,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-
 from faultline.control.commands.stream import stream
+
 from faultline.control.jobs.job_start import JobError
 from faultline.control.stream import max_rate
 from tests.end_to_end.support import (

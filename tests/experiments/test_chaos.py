@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from faultline.control.commands.runs import timeline
 
 from faultline.chaos import scenario
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, judge
@@ -17,7 +18,6 @@ from faultline.chaos.commands import SCENARIOS
 from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.run import Run, targets_hit
 from faultline.chaos.scenario import FAULTS, Scenario, Step
-from faultline.control.commands.runs import timeline
 from faultline.control.progress_bar import show_activity
 from faultline.control.runs.folder import RUN, RunError, RunFolders
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 from wc.backends.redis.result_store import ResultStore
-from wc.cli.top import state
+from wc.cli.top import with_state
+from wc.core.records import Words
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView
 from wc.text.tokenizers import compose
 
 
-def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> dict[str, Any]:
-    """Return {"job", "tokenizer", "complete", "applied", "total", "words"}: ``words`` with their
-    counts, 0 for words that do not occur.
+def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
+    """Return ``words`` with their counts, 0 for words that do not occur.
 
     The counts come from the published sorted set if it is up to date, or the job has no deltas.
     Words that a partial set lacks are looked up in the deltas.
@@ -35,5 +34,5 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> dict[str, 
         view = WordsView(spec.origins, rest)
         view.refresh(store)
         counts |= {word: view.tally.get(word) for word in rest}
-    found = [(word, counts[form]) for word, form in counted_as.items()]
-    return state(spec, status) | {"tokenizer": spec.tokenizer, "words": found}
+    found = [(word, counts[form] or 0) for word, form in counted_as.items()]
+    return {**with_state(found, spec, status), "tokenizer": spec.tokenizer}

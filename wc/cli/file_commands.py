@@ -9,7 +9,7 @@ import argparse
 import gc
 import json
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from wc.cli.follow import watch
@@ -20,15 +20,15 @@ from wc.inputs import expand, globs, record_batches, sample, split_reader
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced
 from wc.inputs.storage import StorageError
-from wc.jobs import plan_progress
+from wc.jobs import plan_progress, submission
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import InputFile, ManifestError
 from wc.jobs.planning import entries_of, first_manifest
-from wc.jobs.spec import JobSpec, SpecError
+from wc.jobs.spec import SpecError
 from wc.stream import ended
 from wc.stream.left_out import LeftOut
 
-Answer = dict[str, Any]
+Answer = Mapping[str, Any]
 
 #: Errors that refuse a request; the message says why.
 REFUSALS = (InputError, ManifestError, SpecError, StorageError, ValueError, FileNotFoundError)
@@ -70,7 +70,7 @@ def _planning(cfg: Config, _: argparse.Namespace) -> Answer:
     return {"files": plan_progress.read(cfg.jobs)}
 
 
-def _request(text: str, *needed: str) -> Answer:
+def _request(text: str, *needed: str) -> dict[str, Any]:
     """Parse standard input's text as a JSON object. Raises ValueError unless it has ``needed``."""
     try:
         request = json.loads(text)
@@ -83,21 +83,11 @@ def _request(text: str, *needed: str) -> Answer:
 
 def _prepare(cfg: Config, options: argparse.Namespace) -> Answer:
     gc.disable()  # as in _plan
-    text, peers = _split_peers(sys.stdin.read())
-    request = _request(text, "spec", "files")
-    spec = JobSpec.from_json(json.dumps(request["spec"]))
+    spec, share, peers = submission.read(sys.stdin.read())
     folder = JobFolder(cfg.jobs / spec.name)
-    files = first_manifest(request, spec, cfg.host)
+    files = first_manifest(share, spec, cfg.host)
     folder.prepare(spec, files, peers, activate=options.activate)
     return {"job": spec.name, "splits": files.total, "bytes": files.total_bytes}
-
-
-def _split_peers(text: str) -> tuple[str, str]:
-    """Cut the other origins' shares, which come last, off a request; return both as JSON. The
-    shares are stored unparsed, as parsing millions of files takes seconds."""
-    # Inside a JSON string the quotation marks would be escaped, so this matches the key alone.
-    request, separator, peers = text.partition(', "peers": ')
-    return (request + "}", peers.rstrip()[:-1]) if separator else (text, "{}")
 
 
 def _activate(cfg: Config, options: argparse.Namespace) -> Answer:
@@ -155,7 +145,7 @@ def _files(cfg: Config, options: argparse.Namespace) -> Answer:
     folder = JobFolder(cfg.jobs / options.job)
     files = ended.revisable(folder)
     live = {file.path: file for file in files.live}  # a stream may count one several times
-    answer: Answer = {"host": cfg.host, "revision": files.revision}
+    answer: dict[str, Any] = {"host": cfg.host, "revision": files.revision}
     if options.input:
         matchers = [globs.matcher(pattern) for pattern in options.input.split("\n")]
         live = {path: f for path, f in live.items() if any(matches(path) for matches in matchers)}

@@ -11,14 +11,13 @@ import sys
 from collections.abc import Sequence
 from contextlib import suppress
 
+from wc.core.forks import LONGEST
 from wc.core.versions import FORMAT
 
 #: The server's socket, beside the jobs of its host.
 NAME = ".commands"
 #: Seconds to wait for the server, which may be suspended; then the command runs without it.
 GREETING_SECONDS = 2.0
-#: The server accepts command lines shorter than this, in bytes.
-LONGEST = 1 << 17
 
 
 def socket_path(config: str) -> str:

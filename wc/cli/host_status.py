@@ -14,6 +14,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.cli.follow import FRESH_SECONDS
 from wc.core import bitmap, repairs
 from wc.core.config import Config
+from wc.core.records import HostState, JobFacts
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
 from wc.jobs import losses, plan_progress
@@ -23,18 +24,9 @@ from wc.replication import checkpoints
 from wc.stream import left_out
 
 
-def status(config: Config, replica: Replica, job: str) -> dict[str, Any]:
-    """Return {"host", "replica", "kernel", "reachable", "refuses", "redis", "servers", "repair",
-    "unreadable", "checkpoints", "errors", "job", "planning"}.
-
-    refuses: why the replica takes no writes, "" if it does. servers: those that form the replica,
-    if there are several (wc.backends.redis.replica). repair: what anti-entropy did
-    (wc/replication/repair_stats.py), or None. unreadable: {job: reason}. checkpoints: the latest of
-    this host's Redis, newest last (wc/replication/checkpoints.py). errors: failures of this host's
-    processes with each replica, by kind (wc/backends/error_counts.py). job: the named job, or the
-    latest; None without one. planning: number of files that a planning has seen so far, or None.
-    """
-    answer: dict[str, Any] = {
+def status(config: Config, replica: Replica, job: str) -> HostState:
+    """Return the state of the host, with the named job, or the latest."""
+    answer: HostState = {
         "host": config.host,
         "replica": replica.name,
         "kernel": kernel.KERNEL,
@@ -59,16 +51,15 @@ def status(config: Config, replica: Replica, job: str) -> dict[str, Any]:
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
             store = replica.job(spec.name)
-            answer["job"] = job_facts(store, spec, config, store.status(spec.origins))
-            answer["job"]["repairs"] = repairs.totals(config.jobs / spec.name)
-            answer["job"]["dots"] = {origin: _dots(store, origin) for origin in spec.origins}
+            facts = answer["job"] = job_facts(store, spec, config, store.status(spec.origins))
+            facts["repairs"] = repairs.totals(config.jobs / spec.name)
+            facts["dots"] = {origin: _dots(store, origin) for origin in spec.origins}
     except Unavailable as error:
         answer["error"] = str(error)
     return answer
 
 
 def _dots(store: ResultStore, origin: str) -> str:
-    """Return the bitmap of applied or retracted dots, compressed by zlib, in Base64."""
     dots = store.dot_sets(origin)
     return base64.b64encode(zlib.compress(bitmap.union([dots.applied, dots.retracted]), 1)).decode()
 
@@ -101,10 +92,7 @@ def _server(info: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def job_facts(
-    store: ResultStore, spec: JobSpec, config: Config, status: JobStatus
-) -> dict[str, Any]:
-    """A job as this replica and its driver have it: what control.jobs.job_state is made of."""
+def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStatus) -> JobFacts:
     dead = store.dead() if any(origin.dead for origin in status.origins.values()) else {}
     folder = JobFolder(config.jobs / spec.name)
     progress, written = folder.read_progress()
@@ -119,8 +107,9 @@ def job_facts(
         "created": spec.created,
         "manual_repair": spec.manual_repair,
         "shared": spec.shared,
-        "stream": spec.stream
-        and {
+        "stream": None
+        if spec.stream is None
+        else {
             "passed": max(0.0, time.time() - spec.stream.schedule.begins),
             "seconds": spec.stream.schedule.seconds,
             "stopped": folder.is_ending() or "stopped" in status.stats,

@@ -8,22 +8,19 @@ from wc.backends.redis.job_registry import BATCH_JOBS, batches
 from wc.backends.redis.replica import Replica
 from wc.cli.host_status import job_facts
 from wc.core.config import Config
+from wc.core.records import ListedJob
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import ManifestError
 
 
 def job_list(config: Config, replica: Replica) -> dict[str, Any]:
-    """Return {"host", "jobs": [{..., "memory", "files", "bytes"}]}, oldest first.
-
-    Each job has the fields of host_status.job_facts, and memory: bytes in this replica; files and
-    bytes: size of this origin's input.
-    """
-    jobs = []
+    """Return {"host", "jobs"}, oldest first."""
+    jobs: list[ListedJob] = []
     for specs in batches(replica.registry.jobs(), BATCH_JOBS):
         statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
         for spec, memory in zip(specs, sizes, strict=True):
             facts = job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
-            files, size = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
+            files, size = _input(JobFolder(config.jobs / spec.name), facts.get("outcome"))
             jobs.append({**facts, "memory": memory, "files": files, "bytes": size})
     return {"host": config.host, "jobs": jobs}
 

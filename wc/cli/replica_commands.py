@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from wc.backends.api import Rejected, Unavailable
 from wc.backends.modes import WRITE_TIMEOUT, own_replica, own_server
@@ -17,6 +16,7 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.cli import host_status
 from wc.cli.count import count
+from wc.cli.file_commands import Answer
 from wc.cli.job_list import job_list
 from wc.cli.top import top
 from wc.core.config import Config
@@ -34,8 +34,6 @@ from wc.replication.repair_jobs import repair_jobs
 from wc.transfer.export import export
 from wc.transfer.merge import merge_file
 from wc.verify import compare
-
-Answer = dict[str, Any]
 
 #: Seconds to wait for a job that Redis has lost, and between two checks.
 RESTORE_SECONDS, POLL_SECONDS = 10.0, 0.1
@@ -160,12 +158,12 @@ def _import(cfg: Config, options: argparse.Namespace) -> Answer:
 def _top(cfg: Config, options: argparse.Namespace) -> Answer:
     replica = _own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
-    answer: Answer = {"host": replica.name}
+    answer: dict[str, object] = {"host": replica.name}
     if options.repair:
         replicas = ReplicaSet(cfg, "driver")
         answer["repair"] = repair_jobs(replicas, spec.name, jobs=cfg.jobs)
         replicas.close()
-    return answer | top(replica.job(spec.name), spec, options.limit)
+    return {**answer, **top(replica.job(spec.name), spec, options.limit)}
 
 
 def _windows(cfg: Config, options: argparse.Namespace) -> Answer:
@@ -201,7 +199,7 @@ def _count(cfg: Config, options: argparse.Namespace) -> Answer:
     replica = _own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
     words = json.load(sys.stdin)
-    return {"host": replica.name} | count(replica.job(spec.name), spec, words)
+    return {"host": replica.name, **count(replica.job(spec.name), spec, words)}
 
 
 def _recount(cfg: Config, options: argparse.Namespace) -> Answer:

@@ -16,6 +16,7 @@ import msgspec
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
+from wc.cli.file_commands import Answer
 from wc.cli.top import top
 from wc.core.config import Config
 from wc.inputs.split_reader import BadInput
@@ -26,8 +27,6 @@ from wc.mapreduce.app_output import STDERR, STDOUT, redirected
 from wc.mapreduce.job import Counters
 from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
 from wc.mapreduce.readers import SPLITTABLE
-
-Answer = dict[str, Any]
 
 #: Errors that refuse a request; the message says why.
 REFUSALS = (AppError, BadInput, OSError, ValueError, LookupError, Unavailable)

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from wc.backends.redis.result_store import ResultStore
+from wc.core.records import Words
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import View
 
 
-def top(store: ResultStore, spec: JobSpec, limit: int) -> dict[str, Any]:
-    """Return {"job", "complete", "applied", "total", "words"}: the ``limit`` most frequent words
-    (0: all), by count and then by word, descending.
+def top(store: ResultStore, spec: JobSpec, limit: int) -> Words:
+    """Return the ``limit`` most frequent words (0: all), by count and then by word, descending.
 
     They come from the published sorted set if it is up to date and holds enough words, or if the
     job has no deltas; else, as while the job runs, the deltas are folded.
@@ -25,18 +23,17 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> dict[str, Any]:
         view = View(spec.origins)
         view.refresh(store)
         words = view.tally.top(limit)
-    return state(spec, status) | {"words": words}
+    return with_state(words, spec, status)
 
 
-def state(spec: JobSpec, status: JobStatus) -> dict[str, Any]:
-    """Return {"job", "complete", "applied", "total"} for this replica: numbers of splits that are
-    not retracted; total is None until all manifests are sealed."""
+def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> Words:
     totals = [origin.live_total for origin in status.origins.values()]
     return {
         "job": spec.name,
         "complete": status.settled and not any(o.dead for o in status.origins.values()),
         "applied": sum(origin.live_applied for origin in status.origins.values()),
         "total": None if None in totals else sum(total or 0 for total in totals),
+        "words": words,
     }
 
 

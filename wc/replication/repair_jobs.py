@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
 from wc.core.links import without_secrets
+from wc.core.records import RepairResult
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.delta_archive import Archive
@@ -32,26 +32,11 @@ def repair_jobs(
     targets: Sequence[str] | None = None,
     check: bool = False,
     jobs: Path | None = None,
-) -> dict[str, Any]:
+) -> RepairResult:
     """Repair one job, or all jobs if ``job`` is "". With ``check`` nothing is copied.
 
     ``jobs`` is the folder with this host's job folders, whose archives may have deltas that no
     replica has.
-
-    Return a dict with these keys:
-    jobs: names; rounds; seconds; bytes: of the copied deltas;
-    compared, missing, copied, left: numbers of dots. missing and copied count a dot once for each
-    replica; left are the dots that targets still lack;
-    lost: number of dots whose counts a replica had lost; uncounted: of splits that are on no
-    replica yet;
-    converged: all replicas of the cluster answered, have equal digests, and lost no counts that
-    must be counted again; agreed: the sources and targets answered, and have equal digests;
-    reached, unreachable: names of the replicas that took part, and of those that did not answer;
-    refused: {replica: reason} of those that took part and answered a call with an error;
-    disputed: "JOB ORIGIN/seq" of each disputed dot;
-    disputed_bases: {"job", "origin", "input"} of those inside bases;
-    before, after: {job: its replicas (wc/replication/side_by_side.py)} of the latest jobs that
-    differed, or else of the latest job.
     """
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)
@@ -103,7 +88,12 @@ def repair_jobs(
     )
     return {
         "jobs": [spec.name for spec in specs],
-        **totals,
+        "compared": totals["compared"],
+        "missing": totals["missing"],
+        "copied": totals["copied"],
+        "left": totals["left"],
+        "bytes": totals["bytes"],
+        "lost": totals["lost"],
         "rounds": rounds,
         "seconds": seconds,
         "before": before,

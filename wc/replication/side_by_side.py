@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from contextlib import suppress
-from typing import Any
 
 from wc.backends.api import Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.core.records import Side
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -44,8 +44,8 @@ class SideBySide:
             lambda: WordsView(spec.origins, [self._word or ""])
         )
 
-    def read(self, *, until_equal: bool = False) -> dict[str, dict[str, Any]]:
-        """Return {replica that answers: {"splits", "word", "count", "digest"}}; count may be None.
+    def read(self, *, until_equal: bool = False) -> dict[str, Side]:
+        """Return the side of each replica that answers.
 
         It reads again for a while if a commit came between, or ``until_equal``.
         """

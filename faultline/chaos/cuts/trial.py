@@ -10,11 +10,12 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from faultline.api import Cluster
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Trial, words
+from faultline.control.cluster import Answer
+from faultline.core_cluster import CoreCluster
 from faultline.experiments import text
 from faultline.faults.network.topology import Cuts
-from faultline.tasks.command import Answer, Error
+from faultline.tasks.command import Error
 
 #: Each file is a split, for which a slow worker needs part of a second.
 FILES, MEGABYTES, SPLIT = 16, 10, "1MB"
@@ -27,7 +28,7 @@ LIMIT_SECONDS = 180.0
 
 def trials(inventory: str | Path, sets: Sequence[Cuts]) -> Iterator[Trial]:
     """Try each set in turn. If a job ended before its links were back, the next one is slower."""
-    cluster, percent = Cluster(inventory), WORKER_PERCENT
+    cluster, percent = CoreCluster(inventory), WORKER_PERCENT
     with tempfile.TemporaryDirectory(prefix="faultline-cuts-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)  # workers have a user of their own
         files = text.make(Path(folder, "text"), MEGABYTES, (1,) * FILES)
@@ -41,7 +42,7 @@ def trials(inventory: str | Path, sets: Sequence[Cuts]) -> Iterator[Trial]:
             yield trial
 
 
-def _try(cluster: Cluster, links: Cuts, files: str, percent: float) -> Trial:
+def _try(cluster: CoreCluster, links: Cuts, files: str, percent: float) -> Trial:
     trial, began = Trial(tuple(sorted(links))), time.monotonic()
     try:
         with cluster.slow_worker(all=True, cpu=percent, for_="10m", unmeasured=True):
@@ -62,21 +63,21 @@ def _try(cluster: Cluster, links: Cuts, files: str, percent: float) -> Trial:
     return trial
 
 
-def _await(cluster: Cluster, name: str, figure: str) -> Answer:
+def _await(cluster: CoreCluster, name: str, figure: str) -> Answer:
     """Return the state of a job once it has a figure. Raises Error."""
     until = time.monotonic() + LIMIT_SECONDS
     while time.monotonic() < until:
         job = cluster.count(job=name, words="a")  # it tells the state sooner than status does
         if job.get(figure):
-            return job
+            return dict(job)
     raise Error(f"{name}: not {figure} after {LIMIT_SECONDS:g} s: {job}")
 
 
-def _repair(cluster: Cluster, job: str, *options: str) -> Answer:
+def _repair(cluster: CoreCluster, job: str, *options: str) -> Answer:
     return cluster.run("read-repair", "--job", job, *options, codes=(0, 1))
 
 
-def _compare(cluster: Cluster, job: str) -> tuple[str, str]:
+def _compare(cluster: CoreCluster, job: str) -> tuple[str, str]:
     """Repair, then compare every word of every replica. Return a verdict and its reason."""
     repaired = _repair(cluster, job)
     if not repaired["converged"]:

@@ -9,9 +9,10 @@ from collections.abc import Mapping, Sequence
 
 from faultline.control.cluster import Answer
 from faultline.control.formats import plural
+from wc.core.records import JobFacts
 
 
-def missing(jobs: Mapping[str, Answer]) -> dict[str, int]:
+def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
     """Return how many splits each replica lacks that another has, from the hosts' facts of a job.
 
     Hosts of an earlier version do not tell their dots, and are left out.
@@ -39,7 +40,7 @@ def missing_text(splits: Mapping[str, int]) -> str:
     return ", ".join(first + [f"{host} misses {number:,}" for host, number in behind[1:]])
 
 
-def repairs(jobs: Mapping[str, Answer]) -> list[Answer]:
+def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
     """Return {"host", "process", "action", "replica", "splits"} (wc/core/repairs.py), from each
     host's facts or outcome of a job."""
     return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]

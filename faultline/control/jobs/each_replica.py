@@ -8,17 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import columns, printable
-from faultline.control.read_repair import replica_names
-from provision.exit_codes import UsageError
-from provision.inventory.model import Host, Inventory
-
-
-def chosen(inventory: Inventory, typed: str | None, *, each: bool) -> list[Host]:
-    """Return the replicas of --host or --each; [] without either. Raises UsageError."""
-    names = replica_names("--host", typed, inventory)
-    if typed is not None and (each or not names):
-        raise UsageError("name the replicas by one of --host h1,h2 and --each")
-    return [host for host in inventory.replicas if each or host.name in names]
+from provision.inventory.model import Host
 
 
 def top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:

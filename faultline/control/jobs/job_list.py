@@ -5,27 +5,36 @@ from __future__ import annotations
 import json
 import time
 from dataclasses import dataclass
-from typing import Any
+from typing import TypedDict
 
 from faultline.control.cluster import Answer, Cluster, HostError
-from faultline.control.jobs.job_start import JobError
+from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_state import ENDED, JobState, job_state, unanswered
 from provision.connect.hosts import results_or_raise
+from wc.core.records import HostState, ListedJob
+
+
+class JobRow(TypedDict):
+    """A job in the list. ``created``: seconds since the epoch. ``age``: seconds. ``words``: the
+    number of distinct ones, None before they are published. ``memory``: {host: bytes in its Redis}.
+    ``files`` and ``bytes`` lack those of the hosts in ``without``, which do not answer."""
+
+    name: str
+    state: str
+    created: float
+    age: float
+    files: int
+    bytes: int
+    words: int | None
+    memory: dict[str, int]
+    without: list[str]
 
 
 @dataclass(frozen=True)
 class Listing:
-    """The jobs of a cluster.
+    """The jobs of a cluster, newest first. ``unreachable``: {host: reason}."""
 
-    `jobs`, newest first: {"name", "state", "created", "age", "files", "bytes", "words", "memory",
-    "without"}.
-    state: one of job_state.STATES; created: seconds since the epoch; age: seconds; words: the
-    number of distinct ones, None before they are published; memory: {host: bytes in its Redis}.
-    Files and bytes lack those of the hosts in `without`, which do not answer. `unreachable`:
-    {host: reason}.
-    """
-
-    jobs: list[dict[str, Any]]
+    jobs: list[JobRow]
     unreachable: dict[str, str]
     origins: dict[str, list[str]]
     """The origins of each job."""
@@ -37,7 +46,7 @@ def ask(cluster: Cluster) -> Listing:
     reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
     if not reached:
         results_or_raise(results)
-    by_job: dict[str, dict[str, Answer]] = {}
+    by_job: dict[str, dict[str, ListedJob]] = {}
     for host, answer in reached.items():
         for job in answer["jobs"]:
             by_job.setdefault(job["name"], {})[host] = job
@@ -56,14 +65,14 @@ def ask(cluster: Cluster) -> Listing:
     )
 
 
-def _answer(answer: Answer | HostError, job: Answer | None) -> Answer:
+def _answer(answer: Answer | HostError, job: ListedJob | None) -> HostState:
     """Return a host's answer about one job, in the form that `job_state` takes."""
     return unanswered(answer) if isinstance(answer, HostError) else {"reachable": True, "job": job}
 
 
-def _job(state: JobState, by_host: dict[str, Answer], now: float) -> dict[str, Any]:
+def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
     created = next(iter(by_host.values()))["created"]
-    words = [job["extent"]["distinct"] for job in by_host.values() if job["extent"]]
+    words = [extent["distinct"] for job in by_host.values() if (extent := job.get("extent"))]
     return {
         "name": state.name,
         "state": state.state,

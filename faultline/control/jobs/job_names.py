@@ -17,11 +17,18 @@ from itertools import count
 
 from faultline.control.cluster import Cluster, HostError
 from provision.connect.hosts import results_or_raise
+from provision.exit_codes import CommandError
 
 #: Maximum number of names in a message.
 SHOWN = 5
 #: Characters of the random part of an automatic name.
 LETTERS = string.ascii_lowercase + string.digits
+
+
+class JobError(CommandError):
+    """The job cannot be started or found as asked; the message says why and what to do."""
+
+    kind = "job"
 
 
 @dataclass(frozen=True)

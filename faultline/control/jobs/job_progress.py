@@ -10,11 +10,15 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.jobs.job_state import JobState, ask, job_state, merge_wait_reasons
 from provision.exit_codes import CommandError
 from provision.inventory.model import Host
+
+if TYPE_CHECKING:  # slow to import, and `status` does without
+    from wc.jobs.spec import JobSpec
 
 #: Seconds between two attempts to reach a host, and between two reports.
 RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
@@ -105,6 +109,10 @@ class Progress:
         return {name: o["outcome"] for name, o in self.origins.items() if "outcome" in o}
 
     @property
+    def complete(self) -> bool:
+        return all(outcome["complete"] for outcome in self.outcomes.values())
+
+    @property
     def away(self) -> list[str]:
         """Origins that were away when the others ended the job: they did not answer, or their Redis
         took no writes."""
@@ -124,7 +132,7 @@ class Progress:
 
 
 def follow(
-    cluster: Cluster, spec: Answer, report: Callable[[Progress], None], *, anew: bool = True
+    cluster: Cluster, spec: JobSpec, report: Callable[[Progress], None], *, anew: bool = True
 ) -> Progress:
     """Report progress until the job has ended on every origin that answers.
 
@@ -134,21 +142,21 @@ def follow(
     """
     hosts = {host.name: host for host in cluster.origins(spec)}
     progress = Progress(
-        {o: {"phase": "waiting" if o in hosts else "unreachable"} for o in spec["origins"]}
+        {o: {"phase": "waiting" if o in hosts else "unreachable"} for o in spec.origins}
     )
     progress.counted_before = 0 if anew else None
     started = time.monotonic()
-    origins = set(spec["origins"])
+    origins = set(spec.origins)
     stop, ended = threading.Event(), threading.Event()
     figures, changed = progress.figures, started
 
     def ask_state() -> None:
         while not stop.wait(STATE_SECONDS):
             if time.monotonic() - changed >= STATE_SECONDS:
-                progress.state = job_state(spec["name"], ask(cluster, spec["name"]))
+                progress.state = job_state(spec.name, ask(cluster, spec.name))
 
     def follow_origin(origin: str) -> None:
-        _follow_origin(cluster, hosts[origin], spec["name"], progress, stop)
+        _follow_origin(cluster, hosts[origin], spec.name, progress, stop)
         ended.set()
 
     threads = [
@@ -178,22 +186,22 @@ def follow(
     finally:
         stop.set()
     if progress.deleted:
-        raise JobDeleted(f"job {spec['name']}: it was deleted (fab delete-job or cancel-job)")
+        raise JobDeleted(f"job {spec.name}: it was deleted (fab delete-job or cancel-job)")
     progress.state = None
     progress.seconds = time.monotonic() - started
     report(progress)
     return progress
 
 
-def current_progress(cluster: Cluster, spec: Answer) -> Progress:
+def current_progress(cluster: Cluster, spec: JobSpec) -> Progress:
     """Return the current progress of a job, without following it."""
 
     def ask_origin(host: Host) -> Answer:
-        return next(cluster.stream(host, "watch", "--job", spec["name"]))
+        return next(cluster.stream(host, "watch", "--job", spec.name))
 
     answers = cluster.on_all(ask_origin, cluster.origins(spec))
     states = {name: a for name, a in answers.items() if not isinstance(a, HostError)}
-    return Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec["origins"]})
+    return Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
 
 
 def _follow_origin(

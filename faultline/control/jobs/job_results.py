@@ -1,17 +1,21 @@
-"""Describe the results of a job in words: its summary, a revision, a verdict."""
+"""Describe the results of a job in words: its summary, and a revision."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, TypedDict
 
 from faultline.control.cluster import Answer
 from faultline.control.formats import format_duration, format_size, plural
 from faultline.control.jobs import drift
 from faultline.control.jobs.job_progress import Progress
-from faultline.control.jobs.revise_job import Revision
+from wc.core.records import JobFacts
+
+if TYPE_CHECKING:  # slow to import, and `status` does without
+    from faultline.control.jobs.revise_job import Revision
+    from wc.jobs.spec import JobSpec
 
 #: Seconds; a summary mentions publishing that took longer.
 PUBLISHING_SECONDS = 1.0
@@ -19,24 +23,37 @@ PUBLISHING_SECONDS = 1.0
 SHOWN_DEAD = 5
 
 
-def figures(spec: Answer, progress: Progress) -> dict[str, Any]:
-    """Return a job's figures for programs, summed over origins.
+class Figures(TypedDict, total=False):
+    """A job's figures, summed over origins.
 
-    "counted": seconds from the job's start until all replicas had all counts and a driver had
-    summed them; "seconds": until the last replica had published. Both refer to the job's first end;
-    if it was "revised", to the first end after its files last changed. Hosts that were away then
-    are left out. "later": {host: time of a later publication, seconds since the epoch}.
-    "published": {"words", "distinct", "limit"} of the sorted set. "losses": {"recounted",
-    "copied"}, the splits restored after a Redis lost data. Also "splits", "bytes", "stats" and
-    "away".
+    ``counted``: seconds from the job's start until all replicas had all counts and a driver had
+    summed them; ``seconds``: until the last replica had published. Both refer to the job's first
+    end; if it was ``revised``, to the first end after its files last changed. Hosts that were
+    ``away`` then are left out. ``later``: {host: time of a later publication, seconds since the
+    epoch}. ``published``: {"words", "distinct", "limit"} of the sorted set. ``losses``:
+    {"recounted", "copied"}, the splits restored after a Redis lost data.
     """
+
+    seconds: float
+    counted: float
+    revised: bool
+    later: dict[str, float]
+    published: dict[str, int] | None
+    splits: int
+    bytes: int
+    stats: dict[str, int]
+    losses: dict[str, int]
+    away: list[str]
+
+
+def figures(spec: JobSpec, progress: Progress) -> Figures:
     outcomes = list(progress.outcomes.values())
     stats: Counter[str] = Counter()
     for outcome in outcomes:
         stats.update(outcome["stats"])
     ends = _first_ends(progress.outcomes)
     last = max((float(end["ended"]) for end in ends), default=0.0)
-    began = [float(end.get("began") or spec["created"]) for end in ends]
+    began = [float(end.get("began") or spec.created) for end in ends]
     # The outcome of a job that ended under an earlier version lacks "counted".
     summed = [float({"counted": end["ended"], **end}["counted"]) for end in ends]
     extents = [outcome["published"] for outcome in outcomes if outcome.get("published")]
@@ -71,7 +88,7 @@ def _first_ends(outcomes: Mapping[str, Answer]) -> list[Answer]:
     return present or list(outcomes.values())
 
 
-def losses(hosts: Iterable[Answer]) -> dict[str, int]:
+def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
     """Return how many splits all hosts have recounted, and how many they have copied, after losses.
 
     A host of an earlier version reports neither.
@@ -100,7 +117,7 @@ def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
     return ", ".join(parts)
 
 
-def summary_lines(spec: Answer, progress: Progress) -> list[str]:
+def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     """Summarise how a job ended, in a few lines."""
     dead = dead_lines(progress)
     totals = figures(spec, progress)
@@ -110,15 +127,15 @@ def summary_lines(spec: Answer, progress: Progress) -> list[str]:
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
         counted += f" and the files of {', '.join(unknown)}"
-    if spec.get("stream"):  # its schedule, not the workers, decided how long it took
-        lines = [f"job {spec['name']}: {state}, {counted}"]
+    if spec.stream:  # its schedule, not the workers, decided how long it took
+        lines = [f"job {spec.name}: {state}, {counted}"]
     elif totals["revised"]:
         took = f"its last update took {format_duration(totals['seconds'])}"
-        lines = [f"job {spec['name']}: {state}, {counted}; {took}"]
+        lines = [f"job {spec.name}: {state}, {counted}; {took}"]
     else:
         rate = _rate(totals["bytes"], totals["seconds"])
         took = f"in {format_duration(totals['seconds'])} ({rate})"
-        lines = [f"job {spec['name']}: {state}, {counted} {took}"]
+        lines = [f"job {spec.name}: {state}, {counted} {took}"]
         if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
             rate = _rate(totals["bytes"], totals["counted"])
             took = format_duration(totals["counted"])
@@ -171,22 +188,6 @@ def _rate(count: int, seconds: float) -> str:
     return f"{format_size(count / seconds if seconds else 0.0)}/s"
 
 
-def absence_lines(answer: Answer) -> list[str]:
-    """Explain counts of zero, and suggest lower case if all words of the job are in lower case."""
-    absent = [word for word, count in answer["words"] if not count]
-    if not absent:
-        return []
-    names = ", ".join(map(repr, absent))
-    if answer["complete"]:
-        lines = [f"in no counted file (the job is complete): {names}"]
-    else:
-        lines = [f"not counted so far (the job is not complete): {names}"]
-    lower = [word.lower() for word in absent if word != word.lower()]
-    if lower and answer["tokenizer"] == "letters":
-        lines.append(f"the words of this job are in lower case: --words '{' '.join(lower)}'")
-    return lines
-
-
 def revision_line(name: str, changes: Revision) -> str:
     """Describe a revision of a job's files, in one line."""
     files = _changed_files(changes)
@@ -219,29 +220,3 @@ def _changed_files(changes: Revision) -> str:
         )
         if count
     )
-
-
-def verdict_lines(answer: Answer, seconds: float) -> list[str]:
-    """Describe the verdict of `verify`, in a few lines."""
-    job = answer["job"]
-    if answer["verdict"] == "unknown":
-        return [f"unknown: {job} could not be verified: {answer['reason']}"]
-    replicas = answer["replicas"]
-    if answer["verdict"] == "valid":
-        compared = min(result["published"] for result in replicas.values())
-        scope = f" of the {compared:,} most frequent" if compared < answer["words"] else ""
-        where = "in the merged value and in the published sorted set"
-        if any(result["merged"] is None for result in replicas.values()):
-            where = "in the sorted set, which has all counts"
-        return [
-            f"valid: {job}: {answer['words']:,} distinct words ({answer['tokens']:,} in all), "
-            f"recounted serially, are the same on {', '.join(replicas)}, {where}{scope} "
-            f"({format_duration(seconds)})"
-            + (f"; not compared: {', '.join(answer['without'])}" if answer["without"] else "")
-        ]
-    different = (f"{name} differs in {result['different']:,}" for name, result in replicas.items())
-    unseen = "; ".join(filter(None, [", ".join(answer["without"]), answer["reason"]]))
-    lines = [f"invalid: {job}: {', '.join(different)}{unseen and f'; not compared: {unseen}'}"]
-    for replica, form, word, expected, found in answer["differences"]:
-        lines.append(f"  {replica} ({form}): {word!r}: expected {expected:,}, found {found:,}")
-    return lines

@@ -9,17 +9,30 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypedDict
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import plural
 from faultline.control.jobs import drift
 from provision.inventory.model import Host
+from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
 
 #: In the order in which a job passes them; it ends in one of the last two.
 STATES = ("enqueueing", "counting", "converging", "publishing", "complete", "incomplete")
 ENDED = STATES[-2:]
 STREAM_END = "the end of the stream (now: fab end-stream)"
+
+
+class StateFigures(TypedDict):
+    """The state of a job, for programs: the fields of JobState."""
+
+    state: str
+    complete: bool
+    ended: bool
+    waits_for: list[str]
+    unreachable: dict[str, str]
+    headline: str
+    needs_repair: bool
 
 
 @dataclass(frozen=True)
@@ -43,8 +56,7 @@ class JobState:
     manual_repair: bool = False
     needs_repair: bool = False
     """True if the job cannot end until somebody types read-repair, its first pending step."""
-    stream: Answer | None = None
-    """Of a stream: {"passed", "seconds": its length or 0, "stopped": by end-stream}."""
+    stream: StreamFacts | None = None
 
     @property
     def is_sending(self) -> bool:
@@ -71,8 +83,7 @@ class JobState:
         """`, waits for ...`, to append to the state in a sentence; "" once the job has ended."""
         return f", waits for {'; '.join(self.waits_for)}" if self.waits_for else ""
 
-    def figures(self) -> dict[str, Any]:
-        """The state for programs."""
+    def figures(self) -> StateFigures:
         return {
             "state": self.state,
             "complete": self.complete,
@@ -93,7 +104,7 @@ class JobState:
         return sum(origin["applied"] for origin in self.origins.values())
 
 
-def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dict[str, Answer]:
+def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
     """Ask each replica's host, or each of `hosts`, about its replica and the job."""
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
     answers = _ask(cluster, name, selected)
@@ -102,12 +113,12 @@ def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dic
         answering = [host for host in selected if answers[host.name]["job"]]
         for host, answer in _ask(cluster, name, answering).items():
             earlier, answers[host] = answers[host]["job"], answer
-            if answer["job"] and answer["job"]["name"] == earlier["name"]:
+            if answer["job"] and earlier and answer["job"]["name"] == earlier["name"]:
                 answer["job"]["earlier_dots"] = earlier.get("dots", {})
     return answers
 
 
-def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, Answer]:
+def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
     results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer
@@ -115,26 +126,27 @@ def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, Ans
     }
 
 
-def latest(answers: Iterable[Answer]) -> str:
+def latest(answers: Iterable[HostState]) -> str:
     """Return the name of the newest job in answers of `ask`; "" if there is none."""
     jobs = [answer["job"] for answer in answers if answer["job"]]
     newest = max(jobs, key=lambda job: float(job["created"]), default=None)
     return str(newest["name"]) if newest else ""
 
 
-def unanswered(error: HostError) -> Answer:
+def unanswered(error: HostError) -> HostState:
     """Return the answer that stands for a host that gave none."""
     return {"reachable": False, "error": error.reason, "job": None}
 
 
-def job_state(name: str, answers: Mapping[str, Answer]) -> JobState | None:
+def facts_of(name: str, answers: Mapping[str, HostState]) -> dict[str, JobFacts]:
+    """Return the facts of a job, by the hosts whose replica has it."""
+    jobs = {host: answer["job"] for host, answer in answers.items()}
+    return {host: job for host, job in jobs.items() if job and job["name"] == name}
+
+
+def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
     """Return the state of a job, from the answers of `ask`; None if no replica has the job."""
-    jobs = {
-        host: answer["job"]
-        for host, answer in answers.items()
-        if answer["job"] and answer["job"]["name"] == name
-    }
-    if not jobs:
+    if not (jobs := facts_of(name, answers)):
         return None
     origins = next(iter(jobs.values()))["origins"]
     silent = {
@@ -147,7 +159,7 @@ def job_state(name: str, answers: Mapping[str, Answer]) -> JobState | None:
     dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
     shed = any((job.get("outcome") or {}).get("shed") for job in jobs.values())
     state, reasons = "incomplete" if dead or shed else "complete", []
-    streams = [job["stream"] for job in jobs.values() if job.get("stream")]
+    streams = [stream for job in jobs.values() if (stream := job.get("stream"))]
     stream = min(streams, key=lambda one: bool(one["stopped"]), default=None)
     unsent, is_revised = _not_enqueued(best), any(o.get("revision") for o in best.values())
     if unsent and stream and not stream["stopped"] and not is_revised:
@@ -184,7 +196,7 @@ def job_state(name: str, answers: Mapping[str, Answer]) -> JobState | None:
 
 
 def _manual_steps(
-    jobs: dict[str, Answer], missing: dict[str, int], silent: dict[str, str], state: str
+    jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
 ) -> list[str]:
     """Return what only a typed read repair will do."""
     if text := drift.missing_text(missing):
@@ -218,7 +230,7 @@ def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, st
 
 
 def _refusals(
-    answers: Mapping[str, Answer], jobs: dict[str, Answer], silent: dict[str, str]
+    answers: Mapping[str, HostState], jobs: dict[str, JobFacts], silent: dict[str, str]
 ) -> list[str]:
     """Return why replicas refuse writes, and why drivers and workers wait, each as a pending step.
 
@@ -235,16 +247,16 @@ def _refusals(
     ]
 
 
-def _progress(origin: Answer) -> tuple[int, int, int]:
+def _progress(origin: OriginFacts) -> tuple[int, int, int]:
     """Return a sort key by which a later revision wins, then a larger number of settled splits."""
     return origin.get("revision", 0), -1 if origin["total"] is None else 0, _settled(origin)
 
 
-def _settled(origin: Answer) -> int:
+def _settled(origin: OriginFacts) -> int:
     return int(origin["applied"] + origin["dead"] + origin.get("retracted_unapplied", 0))
 
 
-def _live(origin: Answer) -> dict[str, Any]:
+def _live(origin: OriginFacts) -> dict[str, Any]:
     """Return an origin's numbers of splits, without retracted ones.
 
     A host of an earlier version does not report how many of these were never applied.
@@ -256,7 +268,7 @@ def _live(origin: Answer) -> dict[str, Any]:
     }
 
 
-def _not_enqueued(best: dict[str, Answer]) -> list[str]:
+def _not_enqueued(best: dict[str, OriginFacts]) -> list[str]:
     newest = max(origin.get("revision", 0) for origin in best.values())
     return [
         f"{name} to enqueue all its splits"
@@ -267,7 +279,7 @@ def _not_enqueued(best: dict[str, Answer]) -> list[str]:
     ]
 
 
-def _not_counted(best: dict[str, Answer]) -> list[str]:
+def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
     return [
         f"{plural(origin['total'] - _settled(origin), 'split')} of {name} to be counted"
         for name, origin in best.items()
@@ -275,7 +287,9 @@ def _not_counted(best: dict[str, Answer]) -> list[str]:
     ]
 
 
-def _not_equal(jobs: dict[str, Answer], best: dict[str, Answer], unaware: list[str]) -> list[str]:
+def _not_equal(
+    jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
+) -> list[str]:
     """Return what each replica lacks that others have, each as a pending step."""
     reasons = [f"{host} to hear of the job" for host in unaware]
     left_out = {h for job in jobs.values() for h in (job.get("outcome") or {}).get("away", ())}
@@ -299,13 +313,12 @@ def _not_equal(jobs: dict[str, Answer], best: dict[str, Answer], unaware: list[s
     return reasons
 
 
-def _digest(job: Answer, origin: str) -> str | None:
+def _digest(job: JobFacts, origin: str) -> str | None:
     """Return an origin's digest; None from a host of an earlier version."""
-    digest: str | None = job["origins"][origin].get("digest")
-    return digest
+    return job["origins"][origin].get("digest")
 
 
-def _lacks(name: str, origin: Answer, best: Answer) -> list[str]:
+def _lacks(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
     """Describe what a replica lacks of one origin."""
     splits = _settled(best) - _settled(origin)
     retractions = max(best.get("retracted_total", 0), best.get("retracted", 0)) - origin.get(
@@ -319,7 +332,7 @@ def _lacks(name: str, origin: Answer, best: Answer) -> list[str]:
     return [f"{part} of {name}" for part in lacks]
 
 
-def _not_ended(jobs: dict[str, Answer]) -> list[str]:
+def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:
     return [
         f"the driver of {host} to end the job" if job["published"] else f"{host} to publish"
         for host, job in jobs.items()

@@ -7,8 +7,9 @@ import json
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.deal_files import Row
 from faultline.control.jobs.input_patterns import without_secrets
 from provision.connect.hosts import results_or_raise
@@ -46,7 +47,7 @@ def plan(
     words += ["--none-ok"] if none_ok or not shared else []
     words += ["--records", str(records)] if records else []
 
-    def ask(host: Host) -> Answer:
+    def ask(host: Host) -> Any:
         return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
 
     gc.disable()  # for a million files it takes longer than reading them, and frees nothing

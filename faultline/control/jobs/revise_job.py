@@ -9,6 +9,7 @@ old or new, and the same command completes it.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from shlex import quote
 from typing import Any
@@ -16,12 +17,14 @@ from typing import Any
 from faultline.control.cluster import Answer, Cluster
 from faultline.control.deal_files import SIZE, Row, assign_files, files_per_split
 from faultline.control.formats import plural
-from faultline.control.jobs import commit_variants
+from faultline.control.jobs.finding import all_origins, require
 from faultline.control.jobs.input_patterns import format_globs, without_secrets
-from faultline.control.jobs.job_start import JobError, Request, all_origins, require
+from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.plan_files import plan
+from faultline.control.jobs.specifying import Request
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from wc.jobs.spec import JobSpec
 
 #: Number of a row's first items that tell a file's versions apart: path, size, mtime, compression.
 VERSION = 4
@@ -48,40 +51,40 @@ class Revision:
         return self != Revision(maybe_changed=self.maybe_changed)
 
 
-def retract(cluster: Cluster, name: str, pattern: str) -> tuple[Answer, Revision]:
+def retract(cluster: Cluster, name: str, pattern: str) -> tuple[JobSpec, Revision]:
     """Retract the counts of the files that match. Raises JobError, HostError."""
     spec = require(cluster, name)
     _require_revisable(spec)
     counted = _files(cluster, spec, "--input", without_secrets(pattern))
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
     if not any(retracted.values()):
-        raise JobError(f"job {spec['name']} counts no file that matches {format_globs(pattern)}")
+        raise JobError(f"job {spec.name} counts no file that matches {format_globs(pattern)}")
     return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
 
 
-def update(cluster: Cluster, request: Request) -> tuple[Answer, Revision]:
+def update(cluster: Cluster, request: Request) -> tuple[JobSpec, Revision]:
     """Count files that are new or changed, retract those changed or deleted.
 
     If nothing changed, no revision is made. Raises JobError, HostError.
     """
     spec = require(cluster, request.name)
     _require_revisable(spec)
-    if request.input and request.input != spec["input"]:
+    if request.input and request.input != spec.input:
         raise JobError(
-            f"job {spec['name']} counts {format_globs(spec['input'])}, not "
+            f"job {spec.name} counts {format_globs(spec.input)}, not "
             f"{format_globs(request.input)}; leave --input out to update it"
         )
     counted, retracted, added, changes = _compare(cluster, spec)
     return spec, _revise(cluster, spec, counted, retracted, added, changes)
 
 
-def changes_since(cluster: Cluster, spec: Answer) -> Revision:
+def changes_since(cluster: Cluster, spec: JobSpec) -> Revision:
     """Return how many files are new, changed or deleted since the job's count. Raises HostError."""
     *_, changes = _compare(cluster, spec)
     return changes
 
 
-def maybe_replaced(cluster: Cluster, spec: Answer) -> list[str]:
+def maybe_replaced(cluster: Cluster, spec: JobSpec) -> list[str]:
     """Return the files that may have changed since they were counted, though their size and time
     are the same. Raises HostError."""
     answers = _files(cluster, spec).values()
@@ -89,7 +92,7 @@ def maybe_replaced(cluster: Cluster, spec: Answer) -> list[str]:
 
 
 def _compare(
-    cluster: Cluster, spec: Answer
+    cluster: Cluster, spec: JobSpec
 ) -> tuple[dict[str, Answer], dict[str, list[str]], dict[str, list[Row]], Revision]:
     """Compare a job's counted files with those on disk.
 
@@ -97,16 +100,14 @@ def _compare(
     changes. Raises HostError.
     """
     counted = _files(cluster, spec)
-    if spec.get("stream") and (
+    if spec.stream and (
         earlier := [host for host, answer in counted.items() if "replaced" not in answer]
     ):
         raise JobError(
-            f"stream {spec['name']} stays as it is: {', '.join(earlier)} has an earlier version, "
+            f"stream {spec.name} stays as it is: {', '.join(earlier)} has an earlier version, "
             "which cannot revise streams; run `fab provision`"
         )
-    on_disk = plan(
-        cluster, spec["input"], spec["tokenizer"], spec["shared"], spec["errors"], none_ok=True
-    )
+    on_disk = plan(cluster, spec.input, spec.tokenizer, spec.shared, spec.errors, none_ok=True)
     on_disk = _belonging(spec, counted, on_disk)
     owner = {row[0]: (o, row) for o, answer in counted.items() for row in answer["files"]}
     # A host of an earlier version does not look for replaced files.
@@ -119,9 +120,9 @@ def _compare(
     for origin, rows in on_disk.items():
         for row in rows:
             # With shared files, the only listing has the files of all origins.
-            holder, before = _counted_as(counted, owner, row[0], origin, shared=spec["shared"])
+            holder, before = _counted_as(counted, owner, row[0], origin, shared=spec.shared)
             if before is None:
-                (new_shared if spec["shared"] else added[origin]).append(row)
+                (new_shared if spec.shared else added[origin]).append(row)
                 continue
             present.add((holder, row[0]))
             is_changed = before[:VERSION] != row[:VERSION]
@@ -138,29 +139,29 @@ def _compare(
                 retracted[origin].append(row[0])
     new = len(new_shared) + _sum(added) - changed - maybe_changed
     # The host that watched a folder lists the files that it left out, until it counts them.
-    counting = spec["origins"][:1] if _watches(spec) else sorted(counted)
+    counting = spec.origins[:1] if _watches(spec) else sorted(counted)
     for origin, rows in _deal(new_shared, counting).items():
         added[origin] += rows
     changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
     return counted, retracted, added, changes
 
 
-def _watches(spec: Answer) -> bool:
-    return bool((spec.get("stream") or {}).get("watch"))
+def _watches(spec: JobSpec) -> bool:
+    return bool(spec.stream and spec.stream.watch)
 
 
 def _belonging(
-    spec: Answer, counted: dict[str, Answer], on_disk: dict[str, list[Row]]
+    spec: JobSpec, counted: dict[str, Answer], on_disk: dict[str, list[Row]]
 ) -> dict[str, list[Row]]:
     """Leave out the files that a stream which watches a folder ignores."""
     if not _watches(spec):
         return on_disk
     ignored = {path for answer in counted.values() for path in answer.get("ignored", ())}
-    watcher = spec["origins"][0]  # without shared files, the others have folders of their own
+    watcher = spec.origins[0]  # without shared files, the others have folders of their own
     return {
         origin: [row for row in rows if row[0] not in ignored]
         for origin, rows in on_disk.items()
-        if spec["shared"] or origin == watcher
+        if spec.shared or origin == watcher
     }
 
 
@@ -179,7 +180,7 @@ def _counted_as(
     return origin, own_rows.get(path)
 
 
-def _deal(rows: list[Row], origins: list[str]) -> dict[str, list[Row]]:
+def _deal(rows: list[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
     return assign_files(sorted(rows, key=lambda row: (-row[SIZE], row[0])), origins)
 
 
@@ -187,26 +188,26 @@ def _sum(lists: dict[str, list[Any]]) -> int:
     return sum(map(len, lists.values()))
 
 
-def _files(cluster: Cluster, spec: Answer, *words: str) -> dict[str, Answer]:
+def _files(cluster: Cluster, spec: JobSpec, *words: str) -> dict[str, Answer]:
     return results_or_raise(
         cluster.on_all(
-            lambda host: cluster.ask(host, "files", "--job", spec["name"], *words),
+            lambda host: cluster.ask(host, "files", "--job", spec.name, *words),
             all_origins(cluster, spec),
         )
     )
 
 
-def _require_revisable(spec: Answer) -> None:
-    if spec.get("tasks"):
+def _require_revisable(spec: JobSpec) -> None:
+    if spec.tasks:
         raise JobError(
-            f"job {spec['name']} is a part of a map-reduce job, whose output is made once; run "
+            f"job {spec.name} is a part of a map-reduce job, whose output is made once; run "
             "fab map-reduce again for files that have changed"
         )
 
 
 def _revise(
     cluster: Cluster,
-    spec: Answer,
+    spec: JobSpec,
     counted: dict[str, Answer],
     retracted: dict[str, list[str]],
     added: dict[str, list[Row]],
@@ -226,17 +227,15 @@ def _revise(
             "files": rows,
             "share": files_per_split(rows),
         }
-        return cluster.ask(host, "revise", "--job", spec["name"], stdin=json.dumps(request))
-
-    def activate(host: Host) -> Answer:
-        words = ("--job", spec["name"], "--revision", str(revision))
-        return cluster.ask(host, "activate", *words)
+        answer: Answer = cluster.ask(host, "revise", "--job", spec.name, stdin=json.dumps(request))
+        return answer
 
     hosts = all_origins(cluster, spec)
     prepared = results_or_raise(cluster.on_all(prepare, hosts))
     retracts = {origin: answer["retracts"] for origin, answer in prepared.items()}
     _require_counts(cluster, spec, retracts)
-    results_or_raise(cluster.on_all(activate, hosts))
+    words = ("activate", "--job", spec.name, "--revision", str(revision))
+    results_or_raise(cluster.on_all(lambda host: cluster.ask(host, *words), hosts))
     return replace(
         changes,
         counted=sum(answer["counted"] for answer in prepared.values()),
@@ -244,17 +243,17 @@ def _revise(
     )
 
 
-def _require_deltas(spec: Answer, files: int) -> None:
+def _require_deltas(spec: JobSpec, files: int) -> None:
     """Raise JobError if files are to be retracted from a job without deltas."""
-    if files and (variant := commit_variants.commit_variant(spec)) != commit_variants.DELTA:
+    if files and not spec.has_deltas:
         raise JobError(
-            f"job {spec['name']} stays as it is: {plural(files, 'file', 'files')} cannot be "
-            f"retracted, as --commit {variant} keeps no split's counts by themselves; "
-            f"count it anew: {_recount_command(spec)} --commit {variant}"
+            f"job {spec.name} stays as it is: {plural(files, 'file', 'files')} cannot be "
+            f"retracted, as --commit {spec.commit} keeps no split's counts by themselves; "
+            f"count it anew: {_recount_command(spec)} --commit {spec.commit}"
         )
 
 
-def _require_counts(cluster: Cluster, spec: Answer, retracts: dict[str, list[int]]) -> None:
+def _require_counts(cluster: Cluster, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
     """Raise JobError if a base contains splits to retract, and no host still has their counts.
 
     Without these counts, they cannot be subtracted from the base.
@@ -263,9 +262,7 @@ def _require_counts(cluster: Cluster, spec: Answer, retracts: dict[str, list[int
         return
     request = json.dumps(retracts)
     lacking = results_or_raise(
-        cluster.on_all(
-            lambda host: cluster.ask(host, "lacking", "--job", spec["name"], stdin=request)
-        )
+        cluster.on_all(lambda host: cluster.ask(host, "lacking", "--job", spec.name, stdin=request))
     )
     lost = sum(
         len(set.intersection(*(set(answer[origin]) for answer in lacking.values())))
@@ -273,14 +270,14 @@ def _require_counts(cluster: Cluster, spec: Answer, retracts: dict[str, list[int
     )
     if lost:
         raise JobError(
-            f"job {spec['name']} stays as it is: {lost} of the splits to be retracted are folded, "
+            f"job {spec.name} stays as it is: {lost} of the splits to be retracted are folded, "
             "and every host that kept their counts was replaced since; count it anew: "
             + _recount_command(spec)
         )
 
 
-def _recount_command(spec: Answer) -> str:
+def _recount_command(spec: JobSpec) -> str:
     """The command that counts a job's files anew."""
-    globs = without_secrets(spec["input"]).split("\n")
+    globs = without_secrets(spec.input).split("\n")
     inputs = " ".join(f"--input {quote(glob)}" for glob in globs)
-    return f"fab start-job --replace --name {spec['name']} {inputs}"
+    return f"fab start-job --replace --name {spec.name} {inputs}"

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 
+import msgspec
+
 from faultline.control.cluster import Answer, Cluster
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
+from wc.jobs.tasks import Tasks
 
 
 def has_output_here(inventory: Inventory, output: str) -> bool:
@@ -14,13 +17,14 @@ def has_output_here(inventory: Inventory, output: str) -> bool:
     return abilities(inventory).is_local and "://" not in output
 
 
-def ask(cluster: Cluster, command: str, tasks: Answer, job: str = "") -> Answer:
+def ask(cluster: Cluster, command: str, tasks: Tasks, job: str = "") -> Answer:
     """Run a command on the first host that answers. Raises HostError.
 
-    ``tasks``: as in the job's specification. ``job``: the name of the reduce tasks' job.
+    ``job``: the name of the reduce tasks' job.
     """
-    publishes = not has_output_here(cluster.inventory, tasks["output"])
-    text = json.dumps({"tasks": tasks, "publishes": publishes, "job": job})
-    return cluster.first(
+    publishes = not has_output_here(cluster.inventory, tasks.output)
+    text = json.dumps({"tasks": msgspec.to_builtins(tasks), "publishes": publishes, "job": job})
+    answer: Answer = cluster.first(
         lambda host: cluster.ask(host, command, stdin=text, timeout=None), cluster.inventory.origins
     )
+    return answer

@@ -14,7 +14,7 @@ import shutil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from faultline.control.jobs.job_start import JobError
+from faultline.control.jobs.job_names import JobError
 from faultline.control.runs.owner import acting_as_owner
 
 SUCCESS = "_SUCCESS"

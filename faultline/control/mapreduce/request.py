@@ -1,4 +1,4 @@
-"""The options of a map-reduce job, in the form that hosts store (wc/jobs/tasks.py)."""
+"""Check the options of a map-reduce job on the cluster."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ import os
 import tokenize
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from faultline.control.cluster import Answer
 from faultline.control.jobs import input_patterns, job_names
-from faultline.control.jobs.job_start import NAME, require_good_name
+from faultline.control.jobs.specifying import require_good_name
 from faultline.control.mapreduce.hosts import has_output_here
 from provision.connect.factory import abilities
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
-from provision.inventory.units import Typed, count, duration, one_of
+from provision.inventory.units import Given, Listed, Typed, count, duration, listed, one_of
+from wc.jobs.spec import NAME
+from wc.jobs.tasks import Tasks
 
 READER = one_of("lines", "numbered-lines", "file", "chunk")
 SECONDS = duration(0.1)
@@ -37,21 +37,31 @@ class Request:
     input: str
     maps: int
     speculate: bool
-    tasks: Answer
-
-    @property
-    def output(self) -> str:
-        return str(self.tasks["output"])
+    tasks: Tasks
 
 
-def request(inventory: Inventory, name: Typed, **typed: Any) -> Request:
+def request(
+    inventory: Inventory,
+    app: str,
+    inputs: list[str],
+    output: str,
+    *,
+    name: Typed = None,
+    arg: Listed = None,
+    reader: Typed = None,
+    maps: Given = None,
+    reduces: Given = None,
+    folder: str | os.PathLike[str] | None = None,
+    no_speculation: bool = False,
+    task_timeout: Given = None,
+    skip_bad_records: Given = None,
+) -> Request:
     """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
     if not inventory.job.shared_files:
         raise UsageError(
             "--engine cluster: its hosts share no files, through which map and reduce tasks "
             "exchange data; use another --engine"
         )
-    app = Path(typed["app"])
     try:
         with tokenize.open(app) as file:
             source = file.read()
@@ -63,30 +73,25 @@ def request(inventory: Inventory, name: Typed, **typed: Any) -> Request:
     require_good_name(job_name)
     if not NAME.fullmatch(f"{job_name}-map"):
         raise UsageError(f"--name {name}: use at most 60 letters; its map tasks are job NAME-map")
-    output = typed["output"]
     if has_output_here(inventory, output):
         output = os.path.abspath(os.path.expanduser(output))
     elif "://" not in output and not os.path.isabs(output):
         raise UsageError(f"--output {output}: give an absolute path, that all hosts share")
-    tasks = {
-        "kind": "map",
-        "app": str(app),
-        "source": source,
-        "arguments": dict(argument.partition("=")[::2] for argument in typed["arg"] or ()),
-        "reader": READER.option("--reader", typed["reader"]) if typed["reader"] else "",
-        "reduces": count(1, 9999).option("--reduces", typed["reduces"] or "1"),
-        "folder": _folder(inventory, typed["folder"], output, job_name),
-        "output": output,
-        "most_bad": count().option("--skip-bad-records", typed["skip_bad_records"] or "0"),
-        "seconds": TASK_SECONDS
-        if typed["task_timeout"] is None
-        else SECONDS.option("--task-timeout", typed["task_timeout"]),
-    }
-    maps = count(1, 100_000).option("--maps", typed["maps"]) if typed["maps"] else 0
-    speculate = not typed["no_speculation"]
-    return Request(
-        job_name, not name, input_patterns.joined(typed["input"]), maps, speculate, tasks
+    tasks = Tasks(
+        kind="map",
+        app=str(Path(app)),
+        source=source,
+        arguments=dict(argument.partition("=")[::2] for argument in listed(arg, None)),
+        reader=READER.optional("--reader", reader, ""),
+        reduces=count(1, 9999).optional("--reduces", reduces, 1),
+        folder=_folder(inventory, os.fspath(folder or ""), output, job_name),
+        output=output,
+        most_bad=count().optional("--skip-bad-records", skip_bad_records, 0),
+        seconds=SECONDS.optional("--task-timeout", task_timeout, TASK_SECONDS),
     )
+    number = count(1, 100_000).optional("--maps", maps, 0)
+    globs = input_patterns.joined(inputs)
+    return Request(job_name, not name, globs, number, not no_speculation, tasks)
 
 
 def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:

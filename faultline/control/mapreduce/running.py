@@ -10,15 +10,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TextIO
+
+from msgspec.structs import replace
 
 from faultline.control import progress_bar, workers
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.deal_files import Row, size_of
-from faultline.control.jobs import job_start
+from faultline.control.jobs import finding, job_start, specifying
+from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_progress import Progress, follow
 from faultline.control.jobs.job_results import figures, summary_lines
-from faultline.control.jobs.job_start import Job, JobError
+from faultline.control.jobs.job_start import Job
 from faultline.control.jobs.plan_files import plan
 from faultline.control.mapreduce import output
 from faultline.control.mapreduce.hosts import ask, has_output_here
@@ -26,7 +28,8 @@ from faultline.control.mapreduce.request import Request
 from faultline.control.runs import recorded
 from faultline.control.runs.recording import try_to_record
 from provision.exit_codes import FAILED, CommandError
-from provision.output import print_text
+from provision.result import Listener
+from wc.jobs.tasks import Tasks
 
 #: The position in a row of `plan` of the flag that a file must not be split.
 WHOLE = 4
@@ -39,7 +42,9 @@ class IncompleteJobError(CommandError):
     code = FAILED
 
 
-def run(cluster: Cluster, request: Request, out: TextIO, begun: Callable[[], None]) -> Answer:
+def run(
+    cluster: Cluster, request: Request, listener: Listener, begun: Callable[[], None]
+) -> Answer:
     """Run a map-reduce job. Returns a summary (wc/mapreduce/summary.py).
 
     ``begun`` is called just before workers may begin.
@@ -47,14 +52,14 @@ def run(cluster: Cluster, request: Request, out: TextIO, begun: Callable[[], Non
     Raises IncompleteJobError, JobError, HostError, OSError.
     """
     start, tasks = time.monotonic(), request.tasks
-    here = has_output_here(cluster.inventory, request.output)
+    here = has_output_here(cluster.inventory, request.tasks.output)
     if here:
-        output.require_possible(Path(request.output))
+        output.require_possible(Path(request.tasks.output))
     app = ask(cluster, "begin-tasks", tasks)
-    tasks = {**tasks, "reader": app["reader"]}
+    tasks = replace(tasks, reader=app["reader"])
     with _cleanup_on_error(cluster, request, resumed=app["known"]) as keep:
 
-        def follow_tasks(name: str, tasks: Answer, rows: Sequence[Row], split: int | str) -> Job:
+        def follow_tasks(name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> Job:
             def began(_: str) -> None:
                 keep()
                 begun()
@@ -66,47 +71,45 @@ def run(cluster: Cluster, request: Request, out: TextIO, begun: Callable[[], Non
                     f"job {job.name} exists, but its files are gone; choose another --name, or "
                     f"first run fab delete-job --job {job.name}"
                 )
-            print_text(f"job {job.name}: {tasks['kind']} tasks of {tasks['app']}", out)
-            with progress_bar.reporter(out) as report:
+            listener.say(f"job {job.name}: {tasks.kind} tasks of {tasks.app}")
+            with listener.live(progress_bar.reporter) as report:
                 progress = follow(cluster, job.spec, report, anew=not job.attached)
-            _conclude(cluster, job, progress, out)
+            _conclude(cluster, job, progress, listener)
             return job
 
-        existing = None if request.is_new else job_start.find(cluster, request.name)
+        existing = None if request.is_new else finding.find(cluster, request.name)
         if existing:  # of reduce tasks, or another job
-            last = _options(request, request.name, {**tasks, "kind": "reduce"}, [], "auto")
-            job_start.require_same(last, existing)
-        rows = _inputs(cluster, request, out)
+            last = _options(request, request.name, replace(tasks, kind="reduce"), [], "auto")
+            specifying.require_same(last, existing)
+        rows = _inputs(cluster, request, listener)
         total = sum(map(size_of, rows))
         split = total // request.maps + 1 if request.maps else "auto"
         if not app["splittable"]:
-            least = split if isinstance(split, int) else job_start.SMALLEST_SPLIT
+            least = split if isinstance(split, int) else specifying.SMALLEST_SPLIT
             for row in rows:  # a smaller file is never cut, and may share a task
                 row[WHOLE] |= size_of(row) > least
         maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
         sizes = dict(_counters(cluster, maps.name))
-        parts = [f"part-{number:05}" for number in range(tasks["reduces"])]
-        rows = [
-            [f"{tasks['folder']}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts
-        ]
-        tasks = {**tasks, "kind": "reduce", "maps": maps.name}
+        parts = [f"part-{number:05}" for number in range(tasks.reduces)]
+        rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
+        tasks = replace(tasks, kind="reduce", maps=maps.name)
         reduces = follow_tasks(request.name, tasks, rows, "auto")
         summary = ask(cluster, "end-tasks", tasks, reduces.name)
         if here:
-            folder = Path(tasks["folder"]) / "output"
+            folder = Path(tasks.folder) / "output"
             try:
-                output.fetch(folder, Path(request.output), tasks["reduces"])
+                output.fetch(folder, Path(request.tasks.output), tasks.reduces)
             except OSError as error:
                 raise JobError(
-                    f"--output {request.output}: {error}; all tasks are done: then run the same "
-                    f"command with --name {request.name} to get the output"
+                    f"--output {request.tasks.output}: {error}; all tasks are done: then run the "
+                    f"same command with --name {request.name} to get the output"
                 ) from error
         ask(cluster, "clear-tasks", tasks)
     return {
         "job": reduces.name,
-        "output": request.output,
+        "output": request.tasks.output,
         "maps": summary.pop("maps"),
-        "reduces": tasks["reduces"],
+        "reduces": tasks.reduces,
         "seconds": round(time.monotonic() - start, 3),
         **summary,
     }
@@ -134,21 +137,19 @@ def _cleanup_on_error(
             try:
                 ask(cluster, "clear-tasks", request.tasks)
             except HostError as problem:
-                error.add_note(f"{request.tasks['folder']} is not removed: {problem}")
+                error.add_note(f"{request.tasks.folder} is not removed: {problem}")
         raise
 
 
-def _inputs(cluster: Cluster, request: Request, out: TextIO) -> list[Row]:
-    listings = plan(
-        cluster, request.input, "whitespace", True, report=lambda text: print_text(text, out)
-    )
+def _inputs(cluster: Cluster, request: Request, listener: Listener) -> list[Row]:
+    listings = plan(cluster, request.input, "whitespace", True, report=listener.say)
     return [row for listing in listings.values() for row in listing]
 
 
 def _options(
-    request: Request, name: str, tasks: Answer, rows: Sequence[Row], split: int | str
-) -> job_start.Request:
-    return job_start.Request(
+    request: Request, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
+) -> specifying.Request:
+    return specifying.Request(
         input=request.input,
         name=name,
         tokenizer="whitespace",
@@ -163,16 +164,15 @@ def _options(
     )
 
 
-def _conclude(cluster: Cluster, job: Job, progress: Progress, out: TextIO) -> None:
-    """Print a summary of the tasks, and record the run. Raises IncompleteJobError."""
-    data = recorded.ask(cluster, job.name, job.spec["created"])
+def _conclude(cluster: Cluster, job: Job, progress: Progress, listener: Listener) -> None:
+    """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
+    data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data))
     for line in (*table, *summary_lines(job.spec, progress)):
-        print_text(line, out)
-    complete = all(outcome["complete"] for outcome in progress.outcomes.values())
-    results = {"complete": complete, **figures(job.spec, progress)}
-    try_to_record(cluster, job.spec, results, recorded_data=data)
-    if not complete:
+        listener.say(line)
+    results = {"complete": progress.complete, **figures(job.spec, progress)}
+    try_to_record(cluster, job.spec, results, listener, recorded_data=data)
+    if not progress.complete:
         raise IncompleteJobError(
             f"job {job.name}: some tasks were given up, so there is no output; `fab logs --job "
             f"{job.name}` shows what the app printed"

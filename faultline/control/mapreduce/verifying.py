@@ -6,34 +6,35 @@ from collections.abc import Callable
 from pathlib import Path
 
 from faultline.control.cluster import Answer, Cluster, HostError
-from faultline.control.formats import plural
 from faultline.control.mapreduce import output
 from faultline.control.mapreduce.hosts import ask, has_output_here
 from provision.inventory.model import Host
+from wc.jobs.spec import JobSpec
 
 
-def verify(cluster: Cluster, spec: Answer, report: Callable[[str], None]) -> Answer:
+def verify(cluster: Cluster, spec: JobSpec, report: Callable[[str], None]) -> Answer:
     """Return {"verdict", "output", "parts": their number, "differences": [part], "reason"}.
 
     The verdicts are those of other jobs (control/verify.py). ``report`` is called with the progress
     in words.
     """
-    tasks = spec["tasks"]
-    answer = {"verdict": "unknown", "output": tasks["output"], "parts": 0, "differences": []}
-    if tasks["kind"] == "map":
+    tasks = spec.tasks
+    assert tasks  # noqa: S101 - narrows the type
+    answer = {"verdict": "unknown", "output": tasks.output, "parts": 0, "differences": []}
+    if tasks.kind == "map":
         reason = "it did map tasks only; verify the job of the reduce tasks, which has the output"
         return {**answer, "reason": reason}
 
     def expect(host: Host) -> Answer:
         line: Answer = {}
-        for line in cluster.stream(host, "expect-output", "--job", spec["name"]):
+        for line in cluster.stream(host, "expect-output", "--job", spec.name):
             if "done" in line:
                 report(f"repeating the tasks one by one: {line['done']} of {line['of']}")
         return dict(line["digests"])
 
     try:
-        here = has_output_here(cluster.inventory, tasks["output"])
-        actual = output.digests(Path(tasks["output"])) if here else ask(cluster, "digests", tasks)
+        here = has_output_here(cluster.inventory, tasks.output)
+        actual = output.digests(Path(tasks.output)) if here else ask(cluster, "digests", tasks)
         expected = cluster.first(expect, cluster.inventory.origins)
     except (HostError, OSError) as error:
         return {**answer, "reason": str(error)}
@@ -46,14 +47,3 @@ def verify(cluster: Cluster, spec: Answer, report: Callable[[str], None]) -> Ans
         "differences": differences,
         "reason": "",
     }
-
-
-def verdict_line(answer: Answer) -> str:
-    """Describe a verdict in one line."""
-    if answer["reason"]:
-        return f"{answer['verdict']}: {answer['job']}: {answer['reason']}"
-    verdict = f"{answer['verdict']}: {answer['job']}: {answer['output']}"
-    if answer["verdict"] == "valid":
-        return f"{verdict} equals the output of one process, in {plural(answer['parts'], 'part')}"
-    parts = ", ".join(answer["differences"])
-    return f"{verdict} differs from the output of one process, in {parts}"

@@ -18,8 +18,7 @@ from provision.own_namespaces import is_only_user
 @contextmanager
 def acting_as_owner(path: Path) -> Iterator[None]:
     """If root, act as the first user other than root who owns a part of the path."""
-    owner = _owner(path) if os.geteuid() == 0 and not is_only_user() else None
-    if owner is None:
+    if (owner := other_owner(path)) is None:
         yield
         return
     groups, group = os.getgroups(), os.getegid()
@@ -34,7 +33,10 @@ def acting_as_owner(path: Path) -> Iterator[None]:
         os.setgroups(groups)
 
 
-def _owner(path: Path) -> os.stat_result | None:
+def other_owner(path: Path) -> os.stat_result | None:
+    """Return the status of the part of a path as whose owner root acts; None for others."""
+    if os.geteuid() != 0 or is_only_user():
+        return None
     absolute = path.absolute()
     for part in (*reversed(absolute.parents), absolute):
         with suppress(FileNotFoundError):

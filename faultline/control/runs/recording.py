@@ -15,8 +15,9 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.jobs import job_progress, job_results
 from faultline.control.jobs.input_patterns import without_secrets
 from faultline.control.runs import recorded
@@ -26,13 +27,17 @@ from faultline.control.runs.seconds import PARTS, merged, seconds
 from provision.build.cache import version
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
-from provision.output import print_text
+from provision.result import Listener
+
+if TYPE_CHECKING:  # slow to import
+    from wc.jobs.spec import JobSpec
 
 
 def try_to_record(
     cluster: Cluster,
-    spec: Answer,
-    figures: Answer,
+    spec: JobSpec,
+    figures: Mapping[str, Any],
+    listener: Listener,
     start: float | None = None,
     recorded_data: RunData | None = None,
 ) -> str | None:
@@ -43,14 +48,14 @@ def try_to_record(
         reason = (
             str(error) if isinstance(error, CommandError) else f"{type(error).__name__}: {error}"
         )
-        print_text(f"warning: run not recorded: {reason}", sys.stderr)
+        listener.warn(f"warning: run not recorded: {reason}")
         return None
 
 
 def record(
     cluster: Cluster,
-    spec: Answer,
-    figures: Answer,
+    spec: JobSpec,
+    figures: Mapping[str, Any],
     start: float | None = None,
     recorded_data: RunData | None = None,
     *,
@@ -64,12 +69,12 @@ def record(
     at its end is not recorded again, because hosts delete old data.
     """
     inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
-    began = float(spec["created"] if start is None else start)
-    name = folder_name(spec["name"], began)
+    began = float(spec.created if start is None else start)
+    name = folder_name(spec.name, began)
     before = next((run for run in runs.all() if run.name == name), None)
     if before and before.facts["ended"] and before.facts["figures"] == figures:
         return before.path
-    data = recorded_data or recorded.ask(cluster, spec["name"], began)
+    data = recorded_data or recorded.ask(cluster, spec.name, began)
     rows = data.rows
     end = max(data.end, began + float(figures.get("seconds", 0)))
     latency = {
@@ -81,14 +86,14 @@ def record(
     ends = [(host_rows[0], host_rows[-1]) for host_rows in rows.values()]
     inputs = sum(last.get("committed", 0) - first.get("committed", 0) for first, last in ends)
     run = {
-        "name": spec["name"],
-        "kind": "stream" if spec.get("stream") else "job",
+        "name": spec.name,
+        "kind": "stream" if spec.stream else "job",
         "start": began,
         "end": end,
         "ended": ended,
         "inputs": inputs or figures.get("splits", 0),
         "figures": figures,
-        "options": spec | {"input": without_secrets(spec["input"])},
+        "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
         "missing": data.missing,
@@ -104,13 +109,15 @@ def record(
     return runs.add(run, files, inventory.runs.keep)
 
 
-def record_now(cluster: Cluster, spec: Answer) -> Path:
+def record_now(cluster: Cluster, spec: JobSpec) -> Path:
     """Record the run of a job that nobody has followed, as far as it is. Raises RunError."""
     progress = job_progress.current_progress(cluster, spec)
     return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
 
 
-def note_verdict(inventory: Inventory, job: str, answer: Answer) -> None:
+def note_verdict(
+    inventory: Inventory, job: str, answer: Mapping[str, Any], listener: Listener
+) -> None:
     """Write what `fab verify` found into the folder of that job's latest run, if there is one.
 
     An error is only a warning.
@@ -120,15 +127,15 @@ def note_verdict(inventory: Inventory, job: str, answer: Answer) -> None:
         if run := runs.latest_of(inventory.cluster.name, job.__eq__):
             runs.write(run.name, {VERDICT: json.dumps({"at": time.time(), **answer}, indent=1)})
     except RunError as error:
-        print_text(f"warning: verdict not recorded: {error}", sys.stderr)
+        listener.warn(f"warning: verdict not recorded: {error}")
 
 
-def _shed(cluster: Cluster, spec: Answer) -> dict[str, str]:
+def _shed(cluster: Cluster, spec: JobSpec) -> dict[str, str]:
     """Return {file name: text} for the list of dropped files; {} if the stream drops none."""
-    if (spec.get("stream") or {}).get("policy") != "shed":
+    if not spec.stream or spec.stream.policy != "shed":
         return {}
     answers = cluster.on_all(
-        lambda host: cluster.ask(host, "dropped", "--job", spec["name"]),
+        lambda host: cluster.ask(host, "dropped", "--job", spec.name),
         cluster.origins(spec),
     )
     text = io.StringIO()

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from faultline.control.cluster import Answer
 from faultline.control.formats import plural
+from wc.core.records import HostState
 
 #: Seconds; an error that last happened longer ago is only in the JSON.
 SHOWN_SECONDS = 60.0
 
 
-def errors(states: Iterable[Answer]) -> dict[str, dict[str, dict[str, Any]]]:
+def errors(states: Iterable[HostState]) -> dict[str, dict[str, dict[str, Any]]]:
     """Return {replica: {kind: {"count", "text": of the last error, "seconds_ago"}}}.
 
     A kind is the code of the server's error, `protocol` or `no answer`. A host of an earlier
@@ -28,7 +28,7 @@ def errors(states: Iterable[Answer]) -> dict[str, dict[str, dict[str, Any]]]:
     return total
 
 
-def error_lines(status: dict[str, Any]) -> list[str]:
+def error_lines(status: Mapping[str, Any]) -> list[str]:
     """Describe recent errors, in a line for each replica and kind.
 
     A line says if the replica works again: it answers, takes writes, and is cut off from no host.

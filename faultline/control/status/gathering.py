@@ -3,53 +3,102 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NotRequired, TypedDict
 
 from faultline.control import workers
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import short_digest
 from faultline.control.jobs import drift, job_results
-from faultline.control.jobs.job_state import job_state, latest, unanswered
+from faultline.control.jobs.job_state import StateFigures, facts_of, job_state, latest, unanswered
 from faultline.control.status import snapshot
 from faultline.control.status.error_counts import errors
 from faultline.faults.network import reachability
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory
+from wc.core.records import HostState, Snapshot, StreamFacts
 
 
-def gather(cluster: Cluster, job: str = "") -> dict[str, Any]:
-    """Return the status, as `fab status --json` prints it:
+class HostStatus(TypedDict):
+    """``not_ready``: {program of the user's own: reason}. ``idle``: it should run no process."""
 
-    hosts: {name: {"address", "processes": [...], "not_ready": {program of the user's own: reason},
-    "idle": whether it should run none, "error"}}; replicas: {host: {"reachable",
-    "applied", "digest", "published", "extent": how many words are published (wc.backends.api) or
-    null, "redis", "error", "refuses": why it takes no writes, or ""}}; servers: those of a replica
-    that has several, as seen from the host that reaches most of their Sentinels,
-    [{"host", "role": primary, replica, away, or unknown while no primary answers,
-    "lag": bytes that it is behind or null, "sentinel": whether its Sentinel answers}]; repair: what
-    each host's background repair has done, {host: {"at", "rounds", "compared", "missing", "copied",
-    "dropped", "bytes", "seconds", "last"}}, without hosts where it never ran; checkpoints: the
-    latest of each host's Redis, the newest last, {host: [{"at", "seconds_ago", "milliseconds",
-    "fork_milliseconds", "bytes", "error"}]}, without hosts that had none; job: {"name",
-    "state" and "waits_for" (control/jobs/job_state.py), "total", "applied", "dead", "complete",
-    "ended", "origins", "stats", "losses"} or null; converged: whether all replicas answered and
-    hold the same; unreadable: {job: why} of jobs that a host cannot read, as a later version began
-    them; planning: how many files the planning of a job has seen, or null; errors: of calls to each
-    replica (control/status/error_counts.py); faults: those in force, [{"id", "fault", "host",
-    "target", "seconds_left", "stale", "text"}]; reachability: {from: {to: bool}}, as measured by
-    the workers' user of each host, without the rows of hosts that could not be asked; workers:
-    their parts of the job (control/workers.py). A replica also has "short_digest", and "missing":
-    the splits that only others have, or null. The job has "repairs" (control/jobs/drift.py).
+    address: str
+    processes: list[dict[str, Any]]
+    not_ready: dict[str, str]
+    idle: bool
+    error: str
+    kernel: NotRequired[str | None]
+
+
+class ReplicaStatus(TypedDict):
+    """``applied``: splits of the job. ``missing``: those that only other replicas have."""
+
+    reachable: bool
+    applied: int
+    digest: str
+    published: bool
+    extent: dict[str, int] | None
+    redis: dict[str, Any] | None
+    error: str
+    refuses: str
+    short_digest: str
+    missing: int | None
+
+
+class JobStatus(StateFigures):
+    """The fields of JobState, and the sums of all hosts. ``repair``: auto or manual."""
+
+    name: str
+    total: int | None
+    applied: int
+    dead: dict[str, Any]
+    origins: dict[str, dict[str, Any]]
+    stats: dict[str, int]
+    losses: dict[str, int]
+    stream: StreamFacts | None
+    missing: dict[str, int]
+    repair: str
+    repairs: list[dict[str, Any]]
+
+
+class Status(TypedDict):
+    """The fields of HostState (wc/core/records.py), over all hosts.
+
+    ``servers``: those of a replica that has several, as seen from the host that reaches most of
+    their Sentinels: {"host", "role": primary, replica, away, or unknown while no primary answers,
+    "lag": bytes that it is behind, "sentinel": whether its Sentinel answers}. ``converged``: all
+    replicas answered and hold the same; ``in_step``: none misses a split of a job that counts.
+    ``faults``: those in force. ``reachability``: {from: {to: bool}}, as measured by the workers'
+    user of each host that answers.
     """
+
+    cluster: str
+    hosts: dict[str, HostStatus]
+    job: JobStatus | None
+    workers: list[workers.Worker]
+    replicas: dict[str, ReplicaStatus]
+    servers: list[dict[str, Any]]
+    repair: dict[str, dict[str, Any]]
+    checkpoints: dict[str, list[dict[str, Any]]]
+    in_step: bool
+    converged: bool
+    unreadable: dict[str, str]
+    planning: int | None
+    errors: dict[str, Any]
+    faults: list[dict[str, Any]]
+    reachability: dict[str, dict[str, bool]]
+
+
+def gather(cluster: Cluster, job: str = "") -> Status:
+    """Return the status, with the named or latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))
     return compose(inventory, answers)
 
 
-def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> dict[str, Any]:
+def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -> Status:
     """Return the status from each host's snapshot."""
-    hosts: dict[str, Any] = {}
-    states: dict[str, Answer] = {}
+    hosts: dict[str, HostStatus] = {}
+    states: dict[str, HostState] = {}
     faults: list[dict[str, Any]] = []
     rows: dict[str, reachability.Row] = {}
     with_redis = {host.name for host in inventory.replicas}
@@ -74,13 +123,11 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
             if answer["reaches"]:
                 rows[host.name] = answer["reaches"]
     newest = latest(states.values())
-    replicas = {name: _replica(states[name], newest) for name in states if name in with_redis}
+    job = _job(newest, {name: states[name] for name in states if name in with_redis})
+    missing = job["missing"] if job else {}
+    replicas = {n: _replica(states[n], newest, missing.get(n)) for n in states if n in with_redis}
     repairing = {host.name for host in inventory.repairing}
     digests = {replica["digest"] for replica in replicas.values()}
-    job = _job(newest, {name: states[name] for name in states if name in with_redis})
-    for name, replica in replicas.items():
-        replica["short_digest"] = short_digest(replica["digest"])
-        replica["missing"] = job and job["missing"].get(name)
     return {
         "cluster": inventory.cluster.name,
         "hosts": hosts,
@@ -95,7 +142,9 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
         ],
         "replicas": replicas,
         "servers": _servers(states),
-        "repair": {n: s["repair"] for n, s in states.items() if n in repairing and s.get("repair")},
+        "repair": {
+            n: done for n, s in states.items() if n in repairing and (done := s.get("repair"))
+        },
         "checkpoints": {
             host.name: kept
             for host in inventory.redis_hosts
@@ -114,31 +163,34 @@ def compose(inventory: Inventory, answers: Mapping[str, Answer | HostError]) -> 
     }
 
 
-def _servers(states: dict[str, Answer]) -> list[dict[str, Any]]:
+def _servers(states: dict[str, HostState]) -> list[dict[str, Any]]:
     seen = [state.get("servers") or [] for state in states.values()]
     return max(seen, key=lambda servers: sum(server["sentinel"] for server in servers))
 
 
-def _replica(state: Answer, job: str) -> dict[str, Any]:
+def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
     of_job = state["job"] if state["job"] and state["job"]["name"] == job else None
+    digest = of_job["digest"] if of_job else ""
     return {
         "reachable": state["reachable"],
         "applied": sum(o["applied"] for o in of_job["origins"].values()) if of_job else 0,
-        "digest": of_job["digest"] if of_job else "",
+        "digest": digest,
         "published": bool(of_job and of_job["published"]),
-        "extent": of_job and of_job.get("extent"),  # a host of an earlier version has none
+        "extent": of_job.get("extent") if of_job else None,
         "redis": state.get("redis"),
         "error": state.get("error", ""),
         "refuses": state.get("refuses", ""),
+        "short_digest": short_digest(digest),
+        "missing": missing,
     }
 
 
-def _job(name: str, states: dict[str, Answer]) -> dict[str, Any] | None:
+def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
     """Return the job's status over all replicas."""
     job_status = job_state(name, states)
     if job_status is None:
         return None
-    by_host = {h: s["job"] for h, s in states.items() if s["job"] and s["job"]["name"] == name}
+    by_host = facts_of(name, states)
     jobs = list(by_host.values())
     return {
         "name": name,

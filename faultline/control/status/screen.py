@@ -7,8 +7,6 @@ parts give way.
 
 from __future__ import annotations
 
-from typing import Any
-
 from rich.console import Group, RenderableType
 from rich.text import Text
 
@@ -17,6 +15,7 @@ from faultline.control.formats import columns, format_size, short_digest
 from faultline.control.jobs.drift import repair_texts
 from faultline.control.jobs.job_results import events
 from faultline.control.status import tables
+from faultline.control.status.gathering import Status
 from provision.output import with_program_name
 
 #: Maximum number of reasons to wait on the screen.
@@ -25,7 +24,7 @@ SHOWN_REASONS = 3
 PROMPT_LINES = 2
 
 
-def render(status: dict[str, Any], height: int = 24) -> RenderableType:
+def render(status: Status, height: int = 24) -> RenderableType:
     sections = (_job, _replicas, _workers, _faults, _troubles, _processes)
     parts = [lines for section in sections if (lines := section(status))]
     room, sizes = height - PROMPT_LINES, [len(lines) for lines in parts]
@@ -50,7 +49,7 @@ def _first(lines: list[Text], size: int) -> list[Text]:
     return [*lines[: size - 1], _line(more, "dim")]
 
 
-def _job(status: dict[str, Any]) -> list[Text]:
+def _job(status: Status) -> list[Text]:
     lines = [tables.headline(status)]
     if status.get("planning"):
         lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
@@ -66,7 +65,7 @@ def _job(status: dict[str, Any]) -> list[Text]:
     return lines
 
 
-def _replicas(status: dict[str, Any]) -> list[Text]:
+def _replicas(status: Status) -> list[Text]:
     rows, styles = [["replica", "splits", "missing", "digest", "memory", ""]], ["bold"]
     for name, replica in status["replicas"].items():
         figures, problem = ["?"] * 4, replica["refuses"] or replica["error"]
@@ -83,13 +82,13 @@ def _replicas(status: dict[str, Any]) -> list[Text]:
     return lines + tables.raft_lines(status)
 
 
-def _workers(status: dict[str, Any]) -> list[Text]:
+def _workers(status: Status) -> list[Text]:
     found = sorted(status.get("workers", ()), key=lambda worker: not worker["faults"])
     styles = ["bold", *("yellow" if worker["faults"] else "" for worker in found)]
     return list(map(_line, workers.lines(found), styles))
 
 
-def _faults(status: dict[str, Any]) -> list[Text]:
+def _faults(status: Status) -> list[Text]:
     """Return a line for each fault. A partition, which several hosts have, takes one."""
     rows: dict[str, tuple[str, list[str]]] = {}
     for fault in status["faults"]:
@@ -101,7 +100,7 @@ def _faults(status: dict[str, Any]) -> list[Text]:
     return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
 
 
-def _troubles(status: dict[str, Any]) -> list[Text]:
+def _troubles(status: Status) -> list[Text]:
     matrix = status["reachability"].items()
     cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
     texts = [f"measured cut: {', '.join(cuts)}"] if cuts else []
@@ -111,7 +110,7 @@ def _troubles(status: dict[str, Any]) -> list[Text]:
     return tables.silent_hosts(status) + [_line(text, "red") for text in texts]
 
 
-def _processes(status: dict[str, Any]) -> list[Text]:
+def _processes(status: Status) -> list[Text]:
     """Return a line for each host with something to tell, or one for all."""
     lines = []
     for name, host in status["hosts"].items():

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
 
-from faultline.control.cluster import ANSWER_SECONDS, Answer, HostError, failure_reason
+from faultline.control.cluster import ANSWER_SECONDS, HostError, failure_reason
 from faultline.control.jobs.job_state import unanswered
 from faultline.faults import remote
 from faultline.faults.network import reachability
@@ -17,12 +17,13 @@ from provision.host.layout import FORMAT
 from provision.host.readiness import own_checks
 from provision.host.supervisord.processes import of_infos
 from provision.inventory.model import Host, Inventory
+from wc.core.records import Snapshot
 
 #: Time limit for a connection while snapshots follow each other: a slower link counts as cut.
 PROBE_SECONDS = 0.4
 
 
-def take(connector: Connector, inventory: Inventory, job: str) -> Answer:
+def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
     """Return a host's snapshot, with the named or latest job. Raises ConnectorError."""
     host = connector.host
     done = connector.run(_command(inventory, host, job, 0), check=False, timeout=ANSWER_SECONDS)
@@ -32,10 +33,13 @@ def take(connector: Connector, inventory: Inventory, job: str) -> Answer:
     if done.exit_code != remote.NOT_FOUND:
         raise HostError(host.name, f"{reason} (run: fab provision)")
     state = unanswered(HostError(host.name, "is not provisioned (run: fab provision)"))
-    return {"processes": [], "not_ready": {}, "faults": [], "reaches": {}, "state": state}
+    return Snapshot(
+        at=0.0, processes=[], starts=[], not_ready={}, faults=[], past_faults=[], reaches={},
+        state=state, work=None, row={}, log=[],
+    )  # fmt: skip
 
 
-def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Answer]:
+def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Snapshot]:
     """Yield a host's snapshots at this interval. Raises ConnectorError, ValueError."""
     for line in connector.stream(_command(inventory, connector.host, "", seconds)):
         if not line.startswith("{"):
@@ -62,8 +66,8 @@ def _command(inventory: Inventory, host: Host, job: str, every: float) -> str:
     return f"FAULTLINE_FORMAT={FORMAT} {shlex.join(words)}"
 
 
-def _parse(inventory: Inventory, host: Host, line: str) -> Answer:
-    raw: Answer = json.loads(line)
+def _parse(inventory: Inventory, host: Host, line: str) -> Snapshot:
+    raw: Snapshot = json.loads(line)
     return raw | {
         "processes": [asdict(process) for process in of_infos(raw["processes"], raw["starts"])],
         "faults": remote.of_host(host.name, raw["faults"]),

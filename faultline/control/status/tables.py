@@ -19,12 +19,13 @@ from faultline.control.formats import (
 from faultline.control.jobs.drift import repair_texts
 from faultline.control.jobs.job_results import events
 from faultline.control.status.error_counts import error_lines
+from faultline.control.status.gathering import HostStatus, JobStatus, ReplicaStatus, Status
 from provision.output import with_program_name
 
 STYLES = {"RUNNING": "green", "STARTING": "yellow", "BACKOFF": "yellow"}
 
 
-def render(status: dict[str, Any]) -> RenderableType:
+def render(status: Status) -> RenderableType:
     """Return the whole status: hosts, replicas, job, faults, and one line that sums up."""
     parts: list[RenderableType] = [_hosts(status)]
     if status["replicas"]:
@@ -56,7 +57,7 @@ def render(status: dict[str, Any]) -> RenderableType:
     return Group(*parts)
 
 
-def silent_hosts(status: dict[str, Any]) -> list[Text]:
+def silent_hosts(status: Status) -> list[Text]:
     """Name the hosts without an answer, of which the tables show less than there may be."""
     silent = [name for name, host in status["hosts"].items() if host["error"]]
     text = f"no answer from {', '.join(silent)}: faults and cut links there are not shown"
@@ -74,7 +75,7 @@ def _table(title: str, *columns: str) -> Table:
     return table
 
 
-def _hosts(status: dict[str, Any]) -> Table:
+def _hosts(status: Status) -> Table:
     table = _table(f"cluster {status['cluster']}", "host", "address", "process", "state", "uptime")
     table.add_column("restarts", justify="right")
     for name, host in status["hosts"].items():
@@ -88,8 +89,8 @@ def _hosts(status: dict[str, Any]) -> Table:
             state = _text(process["state"], style=STYLES.get(process["state"], "red"))
             if process["detail"]:
                 state.append(f" {process['detail']}", style="dim")
-            elif reason := host["not_ready"].get(process["name"]):
-                state = _text(f"not ready: {reason}", style="red")
+            elif why := host["not_ready"].get(process["name"]):
+                state = _text(f"not ready: {why}", style="red")
             table.add_row(
                 *first, process["name"], state, process["uptime"], str(process["restarts"])
             )
@@ -98,7 +99,7 @@ def _hosts(status: dict[str, Any]) -> Table:
     return table
 
 
-def _replicas(status: dict[str, Any]) -> Table:
+def _replicas(status: Status) -> Table:
     table = _table(
         "replicas", "replica", "redis", "memory", "splits", "missing", "digest", "published"
     )
@@ -123,7 +124,7 @@ def _replicas(status: dict[str, Any]) -> Table:
     return table
 
 
-def raft_lines(status: dict[str, Any]) -> list[Text]:
+def raft_lines(status: Status) -> list[Text]:
     """Name the leader of a replica that is a Raft cluster, and the nodes that take no part."""
     servers = [replica["redis"] or {} for replica in status["replicas"].values()]
     return [_raft_line(server["raft"]) for server in servers if server.get("raft")]
@@ -148,11 +149,11 @@ def _servers(servers: list[dict[str, Any]]) -> Table:
     return table
 
 
-def missing(replica: dict[str, Any]) -> str:
+def missing(replica: ReplicaStatus) -> str:
     return "-" if replica.get("missing") is None else f"{replica['missing']:,}"
 
 
-def published(replica: dict[str, Any]) -> str:
+def published(replica: ReplicaStatus) -> str:
     extent = replica["extent"]
     if replica["published"] and extent and extent["words"] < extent["distinct"]:
         return f"{extent['words']:,} of {extent['distinct']:,}"
@@ -191,7 +192,7 @@ def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
     return f"{host}: {'; '.join(parts)}"
 
 
-def _job(job: dict[str, Any]) -> Table:
+def _job(job: JobStatus) -> Table:
     table = Table(title=f"job {job['name']}", title_justify="left")
     for column in ("origin", "splits", "applied", "dead"):
         table.add_column(column, justify="left" if column == "origin" else "right")
@@ -221,7 +222,7 @@ def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:
     return table
 
 
-def verdict(status: dict[str, Any]) -> Text:
+def verdict(status: Status) -> Text:
     """Return the headline, with the job's incidents and pending steps."""
     text = headline(status)
     if job := status["job"]:
@@ -232,7 +233,7 @@ def verdict(status: dict[str, Any]) -> Text:
     return text
 
 
-def headline(status: dict[str, Any]) -> Text:
+def headline(status: Status) -> Text:
     """Sum up the job and its replicas, or the user's own programs, in one line."""
     if not status["replicas"]:
         return _readiness(status["hosts"])
@@ -255,7 +256,7 @@ def headline(status: dict[str, Any]) -> Text:
     return text.append(differ, style="yellow")
 
 
-def _readiness(hosts: dict[str, Any]) -> Text:
+def _readiness(hosts: dict[str, HostStatus]) -> Text:
     """Sum up a cluster that has only the user's own programs."""
     silent = [
         name

@@ -10,20 +10,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, TextIO
+from typing import TypedDict
 
-from faultline.control.cluster import Answer, Cluster
+from msgspec import structs
+
+from faultline.control.cluster import Cluster
 from faultline.control.formats import plural
 from faultline.control.jobs import job_list
+from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_progress import follow
-from faultline.control.jobs.job_start import JobError, Request
+from faultline.control.jobs.specifying import Request
 from faultline.control.runs import recorded
 from faultline.control.runs.seconds import Row
 from faultline.control.stream import summary
+from faultline.control.stream.options import rescheduled
 from faultline.control.stream.starting import start
 from faultline.control.stream.view import in_ms
-from provision.exit_codes import DONE, FAILED
-from provision.output import print_answer, print_text
+from provision.result import Listener
 
 #: Seconds of a trial; the first rate, files per second; the ratio of the gap's ends at which the
 #: search stops.
@@ -32,24 +35,27 @@ TRIAL_SECONDS, FIRST_RATE, PRECISION = 5.0, 500.0, 1.1
 LAG_SECONDS = 0.25
 
 
-def find(cluster: Cluster, request: Request, out: TextIO, *, as_json: bool) -> int:
-    """Print each trial, and the highest rate. Returns an exit code."""
-    trials: list[Answer] = []
+class Trial(TypedDict):
+    rate: float
+    kept_up: bool
+    why: str
+    p99_ms: float | None
+
+
+def find(
+    cluster: Cluster, request: Request, listener: Listener
+) -> tuple[float, float, list[Trial]]:
+    """Return what `search` does, and all trials."""
+    trials: list[Trial] = []
 
     def keeps_up(rate: float) -> bool:
         trials.append(trial := _try(cluster, request, rate))
         latency = in_ms(trial["p99_ms"])
         how = f"kept up, p99 {latency}" if trial["kept_up"] else f"too much: {trial['why']}"
-        print_text(f"{rate:,.0f} files/s: {how}", out)
-        return bool(trial["kept_up"])
+        listener.say(f"{rate:,.0f} files/s: {how}")
+        return trial["kept_up"]
 
-    kept_up, too_much = search(keeps_up)
-    text = (
-        f"highest rate that the cluster kept up with for {TRIAL_SECONDS:g} s: {kept_up:,.0f} "
-        f"files/s ({too_much:,.0f} files/s were too many)"
-    )
-    print_answer({"rate": kept_up, "trials": trials}, [text], as_json=as_json)
-    return DONE if kept_up else FAILED
+    return *search(keeps_up), trials
 
 
 def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
@@ -64,24 +70,20 @@ def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
     return kept_up, too_much
 
 
-def _try(cluster: Cluster, request: Request, rate: float) -> Answer:
-    schedule = {
-        **(request.stream or {})["schedule"],
-        "rate": rate,
-        "seconds": TRIAL_SECONDS,
-        "loop": True,
-    }
-    stream: dict[str, Any] = {**(request.stream or {}), "schedule": schedule, "policy": "block"}
+def _try(cluster: Cluster, request: Request, rate: float) -> Trial:
+    assert request.stream  # noqa: S101 - narrows the type
+    stream = structs.replace(request.stream, policy="block")
+    stream = rescheduled(stream, rate=rate, seconds=TRIAL_SECONDS, loop=True)
     spec = start(cluster, replace(request, name="", stream=stream))
     progress = follow(cluster, spec, lambda _: None)
-    run_data = recorded.ask(cluster, spec["name"], spec["created"])
-    job_list.delete(cluster, job_list.ask(cluster), [spec["name"]])
+    run_data = recorded.ask(cluster, spec.name, spec.created)
+    job_list.delete(cluster, job_list.ask(cluster), [spec.name])
     errors = [why["error"] for end in progress.outcomes.values() for why in end["dead"].values()]
     if errors:
         splits = plural(len(errors), "split")
         raise JobError(f"--rate max: {splits} cannot be counted, such as {errors[0]}")
     figures = summary.figures(spec, progress, run_data)
-    end = spec["stream"]["schedule"]["begins"] + TRIAL_SECONDS
+    end = (spec.stream or stream).schedule.begins + TRIAL_SECONDS
     lag = sum(_in_flight(rows, end) for rows in run_data.rows.values())
     reason = ""
     if figures["unmeasured"]:

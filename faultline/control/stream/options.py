@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import secrets
 
-from faultline.control.cluster import Answer
+from msgspec.structs import replace
+
+from faultline.control.jobs.specifying import Request
 from provision.exit_codes import UsageError
-from provision.inventory.units import Typed, count, duration, number, one_of, size
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Typed, count, duration, number, one_of
+from wc.jobs.schedule import Schedule
+from wc.jobs.stream import POLICIES, Stream
 
 #: Inputs per second.
 RATE = number(0.001, 1_000_000)
@@ -16,9 +22,9 @@ DURATION = duration(0.1, 7 * 86400)
 #: Default duration in seconds of a stream that repeats its files.
 LOOP_SECONDS = 600.0
 WINDOW = duration(0.1)
-POLICY = one_of("block", "shed", "scale")
+POLICY = one_of(*POLICIES)
 #: Inputs and bytes in flight, over all hosts.
-IN_FLIGHT, BYTES = count(1), size()
+IN_FLIGHT = count(1)
 DEFAULT_IN_FLIGHT, DEFAULT_BYTES = 5000, 256 << 20
 #: Maximum inputs of a stream: hosts keep some bytes of each.
 MOST_INPUTS = 20_000_000
@@ -26,24 +32,21 @@ MOST_INPUTS = 20_000_000
 
 def stream_options(
     *,
-    rate: Typed,
-    ramp: Typed,
-    duration: Typed,
-    poisson: bool,
-    seed: Typed,
-    batch: Typed,
-    loop: bool,
-    policy: Typed,
-    in_flight: Typed,
-    window: Typed,
-    watch: Typed = None,
-) -> Answer:
-    """Return the checked options as hosts store them (wc/jobs/stream.py), without a start time.
-
-    Raises UsageError.
-    """
+    rate: Given = None,
+    ramp: Typed = None,
+    duration: Given = None,
+    poisson: bool = False,
+    seed: Given = None,
+    batch: Given = None,
+    loop: bool = False,
+    policy: Typed = None,
+    in_flight: Given = None,
+    window: Given = None,
+    watch: str | os.PathLike[str] | None = None,
+) -> Stream:
+    """Return the checked options, without a start time. Raises UsageError."""
     if watch:
-        if rate or ramp or loop or poisson or batch:
+        if (rate, ramp, batch) != (None, None, None) or loop or poisson:
             raise UsageError(
                 "--watch: files are sent when they come, so leave out --rate, --ramp, --loop, "
                 "--poisson and --batch"
@@ -68,38 +71,50 @@ def stream_options(
         first, last = (RATE.option("--ramp", part) for part in parts[:2])
         seconds = DURATION.option("--ramp", parts[2])
     else:
-        first = RATE.option("--rate", rate or "")
+        first = RATE.option("--rate", rate)
     if seed is not None and not poisson:
         raise UsageError("--seed: it is for --poisson, else nothing is left to chance")
-    length = LOOP_SECONDS if loop else 0.0
-    if duration is not None:
-        length = DURATION.option("--duration", duration)
+    length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
     if max(first, last) * length > MOST_INPUTS:
         raise UsageError(
             f"{max(first, last) * length:,.0f} files at most: a stream may have {MOST_INPUTS:,}; "
             "choose a lower rate, or a shorter --duration"
         )
-    return {
-        "schedule": {
-            "begins": 0.0,
-            "seconds": length,
-            "rate": first,
-            "ramp_rate": last,
-            "ramp_seconds": seconds,
-            "batch": 1 if batch is None else count(1, 10_000).option("--batch", batch),
-            "poisson": poisson,
-            "seed": _seed(seed) if poisson else 0,
-            "loop": loop,
-        },
-        "policy": POLICY.option("--policy", policy or "block"),
-        "most_inputs": DEFAULT_IN_FLIGHT
-        if in_flight is None
-        else IN_FLIGHT.option("--in-flight", in_flight),
-        "most_bytes": DEFAULT_BYTES,
-        "window": 0.0 if window is None else WINDOW.option("--window", window),
-        "watch": os.path.normpath(watch) if watch else "",
-    }
+    schedule = Schedule(
+        begins=0.0,
+        seconds=length,
+        rate=first,
+        ramp_rate=last,
+        ramp_seconds=seconds,
+        batch=count(1, 10_000).optional("--batch", batch, 1),
+        poisson=poisson,
+        seed=count().optional("--seed", seed, secrets.randbelow(10**6)) if poisson else 0,
+        loop=loop,
+    )
+    return Stream(
+        schedule,
+        policy=POLICY.optional("--policy", policy, "block"),
+        most_inputs=IN_FLIGHT.optional("--in-flight", in_flight, DEFAULT_IN_FLIGHT),
+        most_bytes=DEFAULT_BYTES,
+        window=WINDOW.optional("--window", window, 0.0),
+        watch=os.path.normpath(watch) if watch else "",
+    )
 
 
-def _seed(typed: Typed) -> int:
-    return secrets.randbelow(10**6) if typed is None else count().option("--seed", typed)
+def rescheduled(stream: Stream, **changes: float) -> Stream:
+    """Return a stream with other fields in its schedule."""
+    return replace(stream, schedule=replace(stream.schedule, **changes))
+
+
+def as_stream(inventory: Inventory, request: Request, stream: Stream) -> Request:
+    """Return the request for a stream with these options. Raises UsageError."""
+    workers = inventory.workers
+    if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
+        raise UsageError(
+            f"--policy scale: {inventory.path} allows no more workers than run always; set "
+            f"[workers] max_per_host above {workers.per_host}, and run fab provision"
+        )
+    if request.tokenizer != "tweets-csv":
+        return dataclasses.replace(request, stream=stream)
+    tweets = stream.schedule.batch  # the unit is a batch of tweets
+    return dataclasses.replace(request, stream=rescheduled(stream, batch=1), records=tweets)

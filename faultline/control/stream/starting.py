@@ -9,39 +9,44 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sized
 from dataclasses import replace
 
-from faultline.control.cluster import Answer, Cluster
-from faultline.control.jobs import job_names, job_start
-from faultline.control.jobs.job_start import JobError, Request
+from faultline.control.cluster import Cluster
+from faultline.control.jobs import finding, job_names, job_start
+from faultline.control.jobs.job_names import JobError
+from faultline.control.jobs.specifying import Request, require_good_name, specify
+from faultline.control.stream.options import rescheduled
 from provision.connect.hosts import results_or_raise
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
 
 
 def start(
     cluster: Cluster, request: Request, report: Callable[[str], None] = lambda _: None
-) -> Answer:
+) -> JobSpec:
     """Start a stream. Returns its specification. Raises JobError, HostError.
 
     ``report`` is called with a description of each step that takes long.
     """
-    stream = request.stream or {}
+    stream = request.stream
+    assert stream  # noqa: S101 - narrows the type
     if request.name:
         request = replace(request, name=_free_name(cluster, request.name))
-    if stream["watch"]:
-        _require_watchable(cluster, stream["watch"])
+    if stream.watch:
+        _require_watchable(cluster, stream.watch)
     shares = job_start.files_by_origin(cluster, request, report)
     request = replace(request, stream=at_full_rate(stream, shares))
-    spec = job_start.specify(cluster, request, shares)
-    job_start.prepare(cluster, spec, shares)
+    spec = specify(cluster.inventory, request, shares)
+    results_or_raise(job_start.prepare(cluster, job_start.submission(spec, shares), spec.origins))
     results_or_raise(job_start.activate(cluster, spec))
     return spec
 
 
 def _free_name(cluster: Cluster, name: str) -> str:
     """Return the name under which a new stream is stored. Raises JobError if a job has it."""
-    job_start.require_good_name(name)
-    if existing := job_start.find(cluster, name):
+    require_good_name(name)
+    if existing := finding.find(cluster, name):
         raise JobError(
-            f"job {existing['name']!r} exists; choose another --name, or delete that job: "
-            f"fab delete-job --job {existing['name']}"
+            f"job {existing.name!r} exists; choose another --name, or delete that job: "
+            f"fab delete-job --job {existing.name}"
         )
     return job_names.available_name(name, job_names.ask(cluster))
 
@@ -52,11 +57,10 @@ def _require_watchable(cluster: Cluster, folder: str) -> None:
     cluster.ask(watcher, "check-folder", "--folder", folder)
 
 
-def at_full_rate(stream: Answer, shares: Mapping[str, Sized]) -> Answer:
+def at_full_rate(stream: Stream, shares: Mapping[str, Sized]) -> Stream:
     """Return a stream's options with the rate at which the hosts that have files send as many as
     all hosts would."""
     senders = sum(len(share) > 0 for share in shares.values())
     factor = len(shares) / senders if senders else 1.0
-    schedule = stream["schedule"]
-    faster = {key: factor * schedule[key] for key in ("rate", "ramp_rate")}
-    return {**stream, "schedule": {**schedule, **faster}}
+    rate, ramp_rate = stream.schedule.rate, stream.schedule.ramp_rate
+    return rescheduled(stream, rate=factor * rate, ramp_rate=factor * ramp_rate)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, TypedDict
 
-from faultline.control.cluster import Answer
 from faultline.control.formats import format_duration, plural
 from faultline.control.jobs import drift
 from faultline.control.jobs.job_progress import Progress
@@ -15,20 +14,36 @@ from faultline.control.runs import recovery
 from faultline.control.runs.recorded import RunData
 from faultline.control.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
 from faultline.control.stream.view import in_ms
+from wc.jobs.spec import JobSpec
 
 
-def figures(spec: Answer, progress: Progress, recorded: RunData) -> dict[str, Any]:
-    """Return the figures of a stream.
+class StreamFigures(TypedDict, total=False):
+    """The figures of a stream.
 
-    "complete": false if files were given up or dropped; "files": the number committed; "shed": the
-    number dropped; "unsent": the number that would have come after the stream's end; "unmeasured":
-    hosts whose files are missing in all these figures; "seconds": from the first to the last
-    commit; "rate": files per second, over the time in which files were due; "waited": the longest
-    time for which a host held injection back, in seconds; "latency": percentiles of the whole, and
-    the 99th of each part, in ms;
-    "recoveries": from faults (control/runs/recovery.py); "missing": {host: reason} of hosts that
-    did not answer, whose files and latencies the figures lack.
+    ``complete``: false if files were given up or dropped. ``files``: the number committed;
+    ``shed``: dropped; ``unsent``: due after the stream's end. ``seconds``: from the first to the
+    last commit. ``rate``: files per second, over the time in which files were due. ``waited``: the
+    longest time for which a host held injection back, in seconds. ``latency``: percentiles of the
+    whole, and the 99th of each part, in ms. ``recoveries``: from faults (control/runs/recovery.py).
+    All figures lack the hosts in ``unmeasured``; ``missing`` has the reasons of the silent ones.
     """
+
+    complete: bool
+    files: int
+    shed: int
+    unsent: int
+    unmeasured: list[str]
+    seconds: float
+    rate: float
+    waited: float
+    latency: dict[str, float | None]
+    stats: dict[str, int]
+    losses: dict[str, int]
+    recoveries: list[dict[str, Any]]
+    missing: dict[str, str]
+
+
+def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigures:
     rows = recorded.rows
     last = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
     all_rows = [row for host_rows in rows.values() for row in host_rows]
@@ -39,7 +54,7 @@ def figures(spec: Answer, progress: Progress, recorded: RunData) -> dict[str, An
     due, shed = seconds_due(spec, rows), sum(row["shed"] for row in last)
     outcomes = progress.outcomes.values()
     return {
-        "complete": not shed and all(outcome["complete"] for outcome in outcomes),
+        "complete": not shed and progress.complete,
         "files": files,
         "shed": shed,
         "unsent": sum(outcome.get("unsent", 0) for outcome in outcomes),
@@ -68,20 +83,21 @@ def figures(spec: Answer, progress: Progress, recorded: RunData) -> dict[str, An
     }
 
 
-def seconds_due(spec: Answer, rows: Mapping[str, Sequence[Row]]) -> float:
+def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
     """Return the length of the time in which files were due.
 
     Hosts record once a second, so its end is taken from the schedule where that says it.
     """
-    stream, schedule = spec["stream"], spec["stream"]["schedule"]
+    assert spec.stream  # noqa: S101 - narrows the type
+    stream, schedule = spec.stream, spec.stream.schedule
     ends = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "due")]
-    lengths = [max(ends, default=schedule["begins"]) - schedule["begins"]]
-    if schedule["seconds"]:
-        lengths.append(schedule["seconds"])
-    if not (stream["watch"] or schedule["ramp_seconds"] or schedule["poisson"]):
+    lengths = [max(ends, default=schedule.begins) - schedule.begins]
+    if schedule.seconds:
+        lengths.append(schedule.seconds)
+    if not (stream.watch or schedule.ramp_seconds or schedule.poisson):
         due = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
         senders = sum(number > 0 for number in due)  # each has an equal part of the rate
-        lengths.append(sum(due) * len(spec["origins"]) / (max(1, senders) * schedule["rate"]))
+        lengths.append(sum(due) * len(spec.origins) / (max(1, senders) * schedule.rate))
     return max(0.0, min(lengths))
 
 
@@ -93,7 +109,7 @@ def _active(rows: Sequence[Row], counter: str) -> Iterable[Row]:
             yield row
 
 
-def lines(name: str, result: Mapping[str, Any], progress: Progress) -> list[str]:
+def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
     """Summarise how a stream ended, in a few lines."""
     latency = result["latency"]
     state = "ended early" if result["unsent"] else "complete"

@@ -5,19 +5,19 @@ Each host's driver measures once a second (wc/stream/recorder.py).
 
 from __future__ import annotations
 
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import format_size, plural
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.progress_bar import repair_notice
 from faultline.control.runs.seconds import PERCENTILES, merged, percentile
 from faultline.faults.remote import in_force
+from wc.jobs.spec import JobSpec
 
 #: Seconds between two checks for faults in force, and between two lines.
 FAULTS_SECONDS, LINE_SECONDS = 3.0, 5.0
@@ -30,9 +30,10 @@ SHOWN_FAULTS = 3
 class StreamView:
     """The latest figures of a stream with this specification."""
 
-    def __init__(self, spec: Answer) -> None:
-        self._stream = spec["stream"]
-        self._name, self._notice = spec["name"], ""
+    def __init__(self, spec: JobSpec) -> None:
+        assert spec.stream  # noqa: S101 - narrows the type
+        self._stream = spec.stream
+        self._name, self._notice = spec.name, ""
         self._samples: dict[str, list[dict[str, Any]]] = {}
         self.faults: list[dict[str, Any]] = []
 
@@ -77,15 +78,15 @@ class StreamView:
         }
 
     def _progress(self) -> str:
-        schedule = self._stream["schedule"]
-        passed = time.time() - schedule["begins"]
+        schedule = self._stream.schedule
+        passed = time.time() - schedule.begins
         if passed < 0:
             return "begins in a moment"
-        if not schedule["seconds"]:
+        if not schedule.seconds:
             return f"{passed:.0f} s"
-        if passed > schedule["seconds"]:
+        if passed > schedule.seconds:
             return "all is sent"
-        return f"{passed:.0f} s of {schedule['seconds']:g} s"
+        return f"{passed:.0f} s of {schedule.seconds:g} s"
 
     def line(self) -> str:
         """Return one line, without faults."""
@@ -102,7 +103,7 @@ class StreamView:
     def lines(self) -> list[str]:
         """Return a few lines of up to 80 characters."""
         now = self.figures()
-        shed = f"   shed {now['shed']:,.0f}/s" if self._stream["policy"] == "shed" else ""
+        shed = f"   shed {now['shed']:,.0f}/s" if self._stream.policy == "shed" else ""
         name = next(name for minimum, name in PRESSURE if now["pressure"] >= minimum)
         latency = "  ".join(f"{name} {in_ms(now[name])}" for name in PERCENTILES)
         rows = [
@@ -130,9 +131,7 @@ def in_ms(value: float | None) -> str:
 
 
 @contextmanager
-def reporter(
-    cluster: Cluster, spec: Answer, out: TextIO = sys.stdout
-) -> Iterator[Callable[[Progress], None]]:
+def reporter(cluster: Cluster, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows each progress update."""
     view, stop = StreamView(spec), threading.Event()
     if not out.isatty():

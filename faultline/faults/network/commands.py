@@ -15,7 +15,7 @@ from typing import Any
 
 from faultline.faults import options, remote
 from faultline.faults.actions import end_on, may_count
-from faultline.faults.console import Console, NoEffectError
+from faultline.faults.console import Console, NoEffectError, Outcome
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.names import BREAKS
 from faultline.faults.network import reachability, stalls
@@ -27,8 +27,8 @@ from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exit_codes import UsageError
 from provision.inventory.model import Host, Inventory
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
+from provision.inventory.units import Given, Listed, listed
+from provision.result import Listener
 
 KIND = "partition"
 #: A link is cut if no connection is made within this time, seconds.
@@ -36,20 +36,19 @@ CONNECT_TIMEOUT = 0.6
 
 
 def partition(
-    inventory_path: Typed,
+    inventory: Inventory,
     shape: PartitionOptions,
     *,
-    seconds: Typed,
+    seconds: Given,
     dry_run: bool,
-    as_json: bool,
+    listener: Listener,
     unmeasured: bool = False,
-) -> int:
-    inventory = open_inventory(inventory_path)
+) -> Outcome:
     spec, command, seed = parse_partition(inventory, shape)
     duration = options.deadline(seconds, REGISTRY[KIND].seconds)
     orders = _orders(inventory, spec, duration)
     name = next(iter(orders.values())).id
-    console = Console(as_json, id=name, seconds=duration, dry_run=dry_run)
+    console = Console(listener, id=name, seconds=duration, dry_run=dry_run)
     console.answer |= {"cuts": sorted(spec.cuts), "links": sorted(spec.links), "faults": []}
     if seed is not None:
         console.answer["seed"] = seed
@@ -68,7 +67,7 @@ def partition(
             return console.finish()
         if spec.dead and not unmeasured:
             _measure(hosts, spec, console, begun + duration)
-        if spec.dead and not as_json and len(inventory.replicas) > 1 and may_count(hosts):
+        if spec.dead and listener.is_person and len(inventory.replicas) > 1 and may_count(hosts):
             console.print("a job is running; see what each replica misses: fab status --watch")
     console.print(f"ends by itself; sooner with: fab heal, or fab heal --only {name}")
     return console.finish()
@@ -138,22 +137,21 @@ def _measure(hosts: Hosts, spec: PartitionSpec, console: Console, until: float) 
 
 
 def heal(
-    inventory_path: Typed,
+    inventory: Inventory,
     *,
-    only: Typed,
-    as_json: bool,
+    only: Listed,
+    listener: Listener,
     all: bool = False,
     then: Callable[[Inventory, Console], None] | None = None,
-) -> int:
+) -> Outcome:
     """End faults, and prove the links. ``then`` may say more once all hosts reach each other."""
-    inventory = open_inventory(inventory_path)
-    ids = only.split(",") if only is not None else []
+    ids = listed(only)
     for name in ids:
         if not name.startswith(tuple(f"{kind}-" for kind in BREAKS)):
             raise UsageError(f"--only {name!r}: an id as `fab status` shows it: {KIND}-1a2b3c")
     if ids and all:
         raise UsageError("--only and --all exclude each other: choose one")
-    console = Console(as_json, healed=[])
+    console = Console(listener, healed=[])
     with Hosts(inventory) as hosts:
         ended, left = _end(
             hosts,
@@ -165,7 +163,7 @@ def heal(
             silent = {error["target"] for error in console.answer.get("errors", ())}
             where = f" on the hosts that answer (not {', '.join(silent)})" if silent else ""
             kind = "fault" if all else "partition"
-            subject = f"{only} is not" if only else f"no {kind} is"
+            subject = f"{','.join(ids)} is not" if ids else f"no {kind} is"
             console.print(f"{subject} in force{where}: nothing to end")
         if ids and not any(name.startswith(f"{KIND}-") for name in ids):
             return console.finish()  # these faults cut no links

@@ -1,24 +1,22 @@
-"""Grade a course: find the submissions, run those without a result, keep and print the results."""
+"""Grade a course: find the submissions, run those without a result, keep and show the results."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from faultline.control.formats import plural
-from faultline.control.progress_bar import show_activity
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
-from faultline.grader.grades.printed import Printer
-from faultline.grader.grades.records import Record, Result, Store
+from faultline.grader.grades.printed import Grades, Progress
+from faultline.grader.grades.records import Record, Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
 from faultline.grader.tweets import make_data
-from provision.output import print_text
+from provision.result import Result
 
 
 def grade_folder(
@@ -27,8 +25,8 @@ def grade_folder(
     settings: Settings,
     points: Mapping[str, float],
     jobs: int,
-    printer: Printer,
-) -> set[Result]:
+    progress: Progress,
+) -> Result[Grades]:
     """Grade the submissions in a folder or archive, and return their results.
 
     Stored runs count again. But if nothing is left to do or to write, the command was typed again,
@@ -42,23 +40,22 @@ def grade_folder(
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)
         if all(record.complete for record in records) and not changed:
-            print_text(f"{output} has all these runs: they are done again", sys.stderr)
+            progress.listener.warn(f"{output} has all these runs: they are done again")
             records = [store.begin(submission) for submission in submissions]
         elif stored := sum(len(record.runs) for record in records):
-            print_text(f"{output} has {plural(stored, 'run')} already", sys.stderr)
-        printer.begin(records)
+            progress.listener.warn(f"{output} has {plural(stored, 'run')} already")
+        progress.begin(records)
 
         def each(run: GradedRun, record: Record) -> None:
-            printer.add(run, record)
+            progress.add(run, record)
             if record.complete:
                 table.write(place, store.shown(), points)
 
-        with show_activity() as show:
+        with progress.listener.activity() as show:
             grade_all(submissions, store, data, jobs, show, each)
     names = {record.submission for record in records}
     rows = [row for row in table.rows(store.shown(), points) if row["submission"] in names]
-    printer.end(records, rows)
-    return {record.overall for record in records}
+    return progress.end(records, rows)
 
 
 def _make_data(folder: Path) -> str:

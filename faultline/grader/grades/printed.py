@@ -1,18 +1,18 @@
-"""Results on standard output: rows for --csv and --json, lines and a table for people."""
+"""The results of grading: rows for --csv and --json, lines and a table for people."""
 
 from __future__ import annotations
 
 import csv
-import sys
+import io
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, TypedDict
 
 from faultline.control.formats import format_duration, format_size, plural
 from faultline.grader.cells import cells, plain
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record
 from faultline.grader.grading import GradedRun
-from provision.output import print_json, print_text
+from provision.result import Listener, Result, reasons
 
 #: Lines of the output's end.
 LINES = 3
@@ -23,45 +23,54 @@ FIELDS = (
 )  # fmt: skip
 
 
-class Printer:
-    """Prints records: as CSV with a row for each run, at once; as JSON; or for people."""
+class Grades(TypedDict):
+    """``runs`` have the FIELDS; ``submissions`` are the rows of grades.csv."""
 
-    def __init__(self, points: Mapping[str, float], *, as_csv: bool, as_json: bool) -> None:
-        self._points, self._as_csv, self._as_json = points, as_csv, as_json
-        self._table = csv.DictWriter(sys.stdout, FIELDS, lineterminator="\n")
+    runs: list[dict[str, Any]]
+    submissions: Sequence[Mapping[str, Any]]
+
+
+class Progress:
+    """Shows records as they come: as CSV with a row for each run, or in lines for people."""
+
+    def __init__(self, listener: Listener, points: Mapping[str, float], *, as_csv: bool) -> None:
+        self.listener, self._points, self._as_csv = listener, points, as_csv
+        self._out = listener.out or io.StringIO()
+        self._table = csv.DictWriter(self._out, FIELDS, lineterminator="\n")
 
     def begin(self, records: Sequence[Record]) -> None:
-        """Print stored runs, and submissions that are not graded."""
+        """Show stored runs, and submissions that are not graded."""
         if self._as_csv:
             self._table.writeheader()
             for record in records:
                 self._write([_reason_row(record)] if record.reason else map(_row, record.runs))
-        elif not self._as_json:
+        elif self.listener.is_person:
             for record in records:
                 if record.reason:
-                    print_text(f"{record.submission}: not graded: {record.reason}")
+                    self.listener.say(f"{record.submission}: not graded: {record.reason}")
                 for run in record.runs:
                     if run is record.under(run.fault)[-1]:
                         self.add(run, record)
 
     def add(self, run: GradedRun, record: Record) -> None:
-        """Print a run, or all runs under a fault after the last of them."""
+        """Show a run, or all runs under a fault after the last of them."""
         if self._as_csv:
             self._write([_row(run)])
-        elif not self._as_json and not record.missing(run.fault):
-            print_text("\n".join(_summary(record, run.fault)))
+        elif self.listener.is_person and not record.missing(run.fault):
+            self.listener.say("\n".join(_summary(record, run.fault)))
 
-    def end(self, records: Sequence[Record], rows: Sequence[Mapping[str, Any]]) -> None:
-        """Print all records; ``rows`` are those of grades.csv."""
-        if self._as_json:
-            runs = [_row(run) for record in records for run in record.runs]
-            print_json({"runs": runs, "submissions": rows})
-        elif not self._as_csv and (len(records) > 1 or self._points):
-            _print_table(records, self._points)
+    def end(self, records: Sequence[Record], rows: Sequence[Mapping[str, Any]]) -> Result[Grades]:
+        """Return the result of all records; ``rows`` are those of grades.csv."""
+        answer = Grades(runs=[_row(run) for one in records for run in one.runs], submissions=rows)
+        text = _table(records, self._points) if len(records) > 1 or self._points else ()
+        others = {one.submission: one.overall for one in records if one.overall != "correct"}
+        if "wrong" in others.values():
+            return Result(answer, text, failed=reasons(others))
+        return Result(answer, text, unknown=reasons(others))
 
     def _write(self, rows: Iterable[Mapping[str, Any]]) -> None:
         self._table.writerows(cells(row) for row in rows)
-        sys.stdout.flush()
+        self._out.flush()
 
 
 def _row(run: GradedRun) -> dict[str, Any]:
@@ -111,9 +120,8 @@ def _summary(record: Record, fault: str) -> Iterator[str]:
             yield from (f"    | {plain(text)}" for text in outcome.output.splitlines()[-LINES:])
 
 
-def _print_table(records: Sequence[Record], points: Mapping[str, float]) -> None:
+def _table(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[object]:
     from rich import box  # noqa: PLC0415 - programs need no tables, and it takes long to import
-    from rich.console import Console  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
@@ -126,4 +134,4 @@ def _print_table(records: Sequence[Record], points: Mapping[str, float]) -> None
         results = {fault: record.result(fault) for fault in faults}
         cells = [*results.values(), *([str(total(earned(points, results)))] if points else [])]
         table.add_row(Text(record.submission), *cells)
-    Console().print(table)
+    yield table

@@ -6,10 +6,10 @@ from io import StringIO
 from typing import Any
 
 import pytest
+from faultline.control.commands.results import _title
 from rich.console import Console
 
 from faultline.control import progress_bar
-from faultline.control.commands.results import _title
 from faultline.control.formats import format_duration, format_size
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.jobs.job_results import absence_lines, figures, summary_lines, verdict_lines

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-
 from faultline.control.commands.results import _title
+
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.jobs.job_state import job_state, merge_wait_reasons
 from faultline.control.progress_bar import line

@@ -6,11 +6,11 @@ import json
 from pathlib import Path
 
 import pytest
+from faultline.control.commands.record_history import client_events, record_history, seconds
+from faultline.control.commands.runs import timeline
 
 import faultline
 from faultline.chaos.commands import check
-from faultline.control.commands.record_history import client_events, record_history, seconds
-from faultline.control.commands.runs import timeline
 from faultline.history.operation import OK, UNKNOWN, Operation
 from provision.exit_codes import DONE, FAILED, UsageError
 from tests.machine import needs_root

@@ -134,7 +134,7 @@ class JobRegistry:
         reply = self._redis.xread({keys.WAKE: since}, block=max(1, int(seconds * 1000)))
         return reply[0][1][-1][0] if reply else since
 
-    def repair_stats(self, host: str) -> Mapping[str, Any] | None:
+    def repair_stats(self, host: str) -> dict[str, Any] | None:
         """Return the statistics of a host's background repair (wc/replication/repair_stats.py);
         None if it never ran."""
         text = self._redis.hget(keys.REPAIR, host)

@@ -1,16 +1,16 @@
-"""`fab checkpoint`: arguments as typed in, an exit code out. Exit code 1: a checkpoint failed."""
+"""Save the Redis servers to disk now."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
+from typing import Any, TypedDict
 
 from faultline.control.cluster import Cluster, HostError
-from faultline.control.commands.connect import redis_host
 from faultline.control.formats import format_checkpoint
-from provision.exit_codes import DONE, FAILED, UsageError
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
-from provision.output import print_answer
+from provision.exit_codes import UsageError
+from provision.inventory.model import Host, Inventory
+from provision.result import Result, reasons
 
 #: The use of an extra checkpoint, by the inventory's durability.
 MEANING = {
@@ -21,14 +21,20 @@ MEANING = {
 }
 
 
-def checkpoint(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
-    inventory = open_inventory(inventory_path)
+class Checkpoints(TypedDict):
+    """``checkpoints`` and the reasons of those that ``failed``, by host."""
+
+    checkpoints: dict[str, dict[str, Any]]
+    failed: dict[str, str]
+    meaning: str
+
+
+def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
     if inventory.redis.durability not in MEANING:
         raise UsageError(
             f'replication = "{inventory.redis.replication}": there are no checkpoints, as every'
             " write is in the log of most nodes before it is acknowledged"
         )
-    hosts = [redis_host(inventory, host)] if host else inventory.redis_hosts
     with Cluster(inventory) as cluster:
         # No timeout: large checkpoints take long.
         ask = partial(cluster.ask, timeout=None)
@@ -44,6 +50,5 @@ def checkpoint(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
     meaning = MEANING[inventory.redis.durability]
     lines = [f"{name}: checkpoint: {format_checkpoint(figures)}" for name, figures in taken.items()]
     lines += [f"{name}: the checkpoint failed: {reason}" for name, reason in failed.items()]
-    answer = {"checkpoints": taken, "failed": failed, "meaning": meaning}
-    print_answer(answer, [*lines, *[meaning] * bool(taken)], as_json=as_json)
-    return FAILED if failed else DONE
+    result = Checkpoints(checkpoints=taken, failed=failed, meaning=meaning)
+    return Result(result, [*lines, *[meaning] * bool(taken)], reasons(failed))

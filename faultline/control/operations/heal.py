@@ -1,4 +1,4 @@
-"""`fab heal`: it ends partitions (faults/network/commands.py), and says what they left behind."""
+"""Say what partitions have left behind, once they are healed (faults/network/commands.py)."""
 
 from __future__ import annotations
 
@@ -8,20 +8,14 @@ from faultline.control.cluster import Cluster
 from faultline.control.jobs.drift import missing_text
 from faultline.control.jobs.job_state import ask, job_state, latest
 from faultline.faults.console import Console
-from faultline.faults.network import commands
 from provision.inventory.model import Inventory
-from provision.inventory.units import Typed
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
 #: manual repair, what they commit in these seconds would be missing after the next read repair.
 PROBE_SECONDS = 3.0
 
 
-def heal(inventory_path: Typed, *, only: Typed, as_json: bool, all: bool = False) -> int:
-    return commands.heal(inventory_path, only=only, as_json=as_json, all=all, then=_tell_drift)
-
-
-def _tell_drift(inventory: Inventory, console: Console) -> None:
+def tell_drift(inventory: Inventory, console: Console) -> None:
     """Say how far the replicas of the latest job are apart, and what mends that."""
     if len(inventory.replicas) < 2:
         return

@@ -1,31 +1,36 @@
-"""`fab connect`: how to read the published counts with any Redis client."""
+"""Say how to read the published counts with any Redis client."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
 from contextlib import suppress
+from typing import TypedDict
 
-from faultline.control.cluster import Cluster, HostError, require_counting
-from faultline.control.jobs import job_start
+from faultline.control.cluster import Cluster, HostError
 from provision.connect.factory import abilities
-from provision.exit_codes import DONE, UsageError
 from provision.host.layout import secret_path
 from provision.inventory.model import Host, Inventory
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
-from provision.output import print_json
+from provision.result import Listener, Result, Verbatim
 
 USER = "reader"
 
 
-def connect(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
-    """Print how to reach a host's Redis as a reader. Raises UsageError, HostError."""
-    inventory = open_inventory(inventory_path)
-    require_counting(inventory)
-    target = redis_host(inventory, host)
+class Place(TypedDict):
+    """``enter``: a command that runs another, or a shell, where the Redis is reachable."""
+
+    host: str
+    socket: str
+    address: str
+    port: int
+    user: str
+    password_file: str
+    enter: str
+
+
+def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Place]:
+    """Return how to reach a host's Redis as a reader. Raises HostError."""
     folder = inventory.folder(target)
-    place = {
+    place: Place = {
         "host": target.name,
         "socket": f"{folder}/redis/reader.sock",
         "address": target.address,
@@ -36,20 +41,19 @@ def connect(inventory_path: Typed, *, host: Typed, as_json: bool) -> int:
     }
     with Cluster(inventory) as cluster:
         _check(cluster, target, place)
-        if as_json:
-            print_json(place)
-            return DONE
         job = None
-        with suppress(HostError):
-            job = job_start.find(cluster)
+        if listener.is_person:
+            from faultline.control.jobs import finding  # noqa: PLC0415 - slow
+
+            with suppress(HostError):
+                job = finding.find(cluster)
     shell = ""
     if not abilities(inventory).is_local:
         shell = f"{place['enter']}{'' if target.user in ('', 'root') else ' sudo -s'}"
-    print(explain(place, job["name"] if job else "JOB", shell))
-    return DONE
+    return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
 
 
-def _check(cluster: Cluster, host: Host, place: Mapping[str, object]) -> None:
+def _check(cluster: Cluster, host: Host, place: Place) -> None:
     """Raise HostError if the host lacks the password or the socket."""
     for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
         command = f"test {test} {shlex.quote(str(path))}"
@@ -57,17 +61,7 @@ def _check(cluster: Cluster, host: Host, place: Mapping[str, object]) -> None:
             raise HostError(host.name, f"{path} is not there (run: fab provision)")
 
 
-def redis_host(inventory: Inventory, typed: Typed) -> Host:
-    """Return the named host, or the first with a Redis. Raises UsageError if it has no Redis."""
-    replicas = {host.name: host for host in inventory.redis_hosts}
-    name = typed or next(iter(replicas))
-    if name not in replicas:
-        raise UsageError(f"--host {name!r}: allowed are hosts with Redis: {', '.join(replicas)}")
-    return replicas[name]
-
-
 def _enter(inventory: Inventory, host: Host) -> str:
-    """Return a command that runs another, or a shell, where the host's Redis is reachable."""
     if abilities(inventory).has_namespace:
         return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
     if abilities(inventory).is_local:
@@ -76,7 +70,7 @@ def _enter(inventory: Inventory, host: Host) -> str:
     return f"ssh -t -p {host.port} {host.user}@{address}"
 
 
-def explain(place: Mapping[str, object], job: str, shell: str) -> str:
+def explain(place: Place, job: str, shell: str) -> str:
     """Return instructions for redis-cli and Python, with a job as example.
 
     ``shell``: a command that opens a root shell on the host, if that is another machine. The

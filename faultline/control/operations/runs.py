@@ -1,46 +1,47 @@
-"""`fab runs` and `fab timeline`: arguments as typed in, an exit code out.
-
-Exit code 1: the page was drawn, but there is no browser to open it.
-"""
+"""List recorded runs, remove one, or draw it."""
 
 from __future__ import annotations
 
-import sys
 import time
 import webbrowser
+from collections.abc import Iterator
 from functools import partial
-from typing import Any
+from typing import Any, TypedDict
 
 from faultline.control.formats import format_age, format_duration, format_size
 from faultline.control.jobs.job_names import is_named
 from faultline.control.runs.folder import LATEST, LEAVES_RUNS, Run, RunError, RunFolders
 from provision.build.extras import install_command
-from provision.confirmation import confirm
-from provision.exit_codes import DONE, FAILED, UsageError
 from provision.inventory.model import Inventory
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
-from provision.output import print_answer, print_json, print_text
+from provision.result import Listener, Result
 
 
-def runs(inventory_path: Typed, *, delete: Typed, yes: bool, as_json: bool) -> int:
-    folder = RunFolders(open_inventory(inventory_path, reaches_hosts=False).runs.folder)
-    if delete:
-        run = folder.find(delete)
-        if not yes:
-            confirm("runs --delete", f"Remove {run.path}?")
-        folder.remove(run)
-        print_answer({"deleted": run.name}, [f"removed {run.path}"], as_json=as_json)
-        return DONE
+class Runs(TypedDict, total=False):
+    runs: list[dict[str, Any]]
+    deleted: str
+
+
+class Timeline(TypedDict):
+    run: str
+    png: str
+    html: str
+
+
+def runs(inventory: Inventory) -> Result[Runs]:
+    folder = RunFolders(inventory.runs.folder)
     with folder.as_owner():
         rows = [_row(run) for run in folder.all()]
-    if as_json:
-        print_json({"runs": rows})
-    elif rows:
-        _print_table(rows)
-    else:
-        print_text(f"no run in {folder.path.absolute()} yet: {LEAVES_RUNS}")
-    return DONE
+    none = f"no run in {folder.path.absolute()} yet: {LEAVES_RUNS}"
+    return Result(Runs(runs=rows), _text(rows) if rows else [none])
+
+
+def remove(inventory: Inventory, name: str, listener: Listener, *, yes: bool) -> Result[Runs]:
+    folder = RunFolders(inventory.runs.folder)
+    run = folder.find(name)
+    if not yes:
+        listener.confirm("runs --delete", f"Remove {run.path}?")
+    folder.remove(run)
+    return Result(Runs(deleted=run.name), [f"removed {run.path}"])
 
 
 def _row(run: Run) -> dict[str, Any]:
@@ -50,10 +51,9 @@ def _row(run: Run) -> dict[str, Any]:
     return {"run": run.name, **facts, **seen, "size": run.size}
 
 
-def _print_table(rows: list[dict[str, Any]]) -> None:
+def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
     # Programs need no tables, and rich takes long to import.
     from rich import box  # noqa: PLC0415
-    from rich.console import Console  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
 
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
@@ -71,20 +71,18 @@ def _print_table(rows: list[dict[str, Any]]) -> None:
             row["verdict"] or "-",
             format_size(row["size"]),
         )
-    Console().print(table)
+    yield table
     for row in rows:
         if row["missing"]:
-            print_text(f"{row['run']}: without the data of {', '.join(row['missing'])}")
+            yield f"{row['run']}: without the data of {', '.join(row['missing'])}"
         if row["unseen"]:
-            print_text(f"{row['run']}: {'; '.join(row['unseen'])}")
+            yield f"{row['run']}: {'; '.join(row['unseen'])}"
 
 
 def timeline(
-    inventory_path: Typed, *, run: Typed, job: Typed, open_page: bool, as_json: bool
-) -> int:
-    if run and job:
-        raise UsageError("--run and --job exclude each other: choose one")
-    inventory = open_inventory(inventory_path, reaches_hosts=bool(job))
+    inventory: Inventory, run: str | None, job: str | None, listener: Listener, *, show: bool
+) -> Result[Timeline]:
+    """Draw a run, by default the latest one of a job or of all. ``show`` opens it in a browser."""
     folder = RunFolders(inventory.runs.folder)
     selected = _run_of(inventory, folder, job) if job else folder.find(run or LATEST)
     if selected.facts["kind"] == "chaos":
@@ -101,12 +99,11 @@ def timeline(
         selected.name, {"timeline.png": png.draw(data), "timeline.html": html.draw(data)}
     ).absolute()
     picture, page = path / "timeline.png", path / "timeline.html"
-    files = {"png": str(picture), "html": str(page)}
-    print_answer({"run": selected.name, **files}, files.values(), as_json=as_json)
-    if open_page and not webbrowser.open(page.as_uri()):
-        print_text(f"there is no browser here that could open {page}", sys.stderr)
-        return FAILED
-    return DONE
+    failed = ""
+    if show and not webbrowser.open(page.as_uri()):
+        listener.warn(failed := f"there is no browser here that could open {page}")
+    answer = Timeline(run=selected.name, png=str(picture), html=str(page))
+    return Result(answer, [str(picture), str(page)], failed)
 
 
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
@@ -124,10 +121,10 @@ def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
     if run and run.facts["ended"]:
         return run
     from faultline.control.cluster import Cluster  # noqa: PLC0415 - most timelines need no host
-    from faultline.control.jobs import job_start  # noqa: PLC0415
+    from faultline.control.jobs import finding  # noqa: PLC0415
     from faultline.control.runs.recording import record_now  # noqa: PLC0415
 
     with Cluster(inventory) as cluster:
-        spec = job_start.require(cluster, job)
+        spec = finding.require(cluster, job)
         path = record_now(cluster, spec)
     return folder.find(path.name)

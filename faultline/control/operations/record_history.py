@@ -1,12 +1,12 @@
-"""`fab record-history`: arguments as typed in, an exit code out. The verdict does not change it."""
+"""Judge a history, and keep it as a run with the faults of its time."""
 
 from __future__ import annotations
 
 import json
-import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Any, TypedDict, cast
 
 from faultline.control.runs.events import Event, event, of_fault
 from faultline.control.runs.folder import HISTORY, VERDICT, RunFolders
@@ -17,10 +17,9 @@ from faultline.history.judges import judge
 from faultline.history.operation import OK, Operation, read
 from provision.build.cache import version
 from provision.connect.hosts import Hosts, divided
-from provision.exit_codes import DONE, UsageError
-from provision.inventory.units import Typed
-from provision.named_inventory import open_inventory
-from provision.output import print_answer, print_text
+from provision.exit_codes import UsageError
+from provision.inventory.model import Inventory
+from provision.result import Listener, Result
 from provision.text_file import read_text
 
 Row = dict[str, float | None]
@@ -28,11 +27,19 @@ Row = dict[str, float | None]
 LONG_SECONDS, SHOWN = 0.2, 20
 
 
-def record_history(inventory_path: Typed, *, file: Typed, as_json: bool) -> int:
-    inventory = open_inventory(inventory_path)
-    if not file:
-        raise UsageError("FILE is missing: name a file that History.save has written")
-    operations = _operations(Path(file))
+class Recorded(TypedDict):
+    """``missing``: {host: why its faults are not in the run}."""
+
+    run: str
+    missing: dict[str, str]
+    verdict: str
+    reason: str
+    witness: list[dict[str, Any]]
+
+
+def record_history(inventory: Inventory, file: Path, listener: Listener) -> Result[Recorded]:
+    """Return the verdict, which fails nothing."""
+    operations = _operations(file)
     start = min(operation.began for operation in operations)
     end = max(operation.ended for operation in operations)
     verdict = judge(operations)
@@ -45,7 +52,7 @@ def record_history(inventory_path: Typed, *, file: Typed, as_json: bool) -> int:
     for found in faults.values():
         events += [of_fault(fault, end) for fault in found if fault["began"] <= end]
     facts = {
-        "name": Path(file).stem,
+        "name": file.stem,
         "kind": "history",
         "start": start,
         "end": end,
@@ -64,12 +71,10 @@ def record_history(inventory_path: Typed, *, file: Typed, as_json: bool) -> int:
         VERDICT: json.dumps(verdict.as_json(), indent=1),
     }
     path = RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
-    answer = {"run": path.name, "missing": missing, **verdict.as_json()}
-    texts = [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"]
-    print_answer(answer, texts, as_json=as_json)
     for host, reason in missing.items():
-        print_text(f"the faults of {host} are missing: {reason}", sys.stderr)
-    return DONE
+        listener.warn(f"the faults of {host} are missing: {reason}")
+    answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
+    return Result(answer, [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"])
 
 
 def _operations(file: Path) -> list[Operation]:

@@ -1,0 +1,1 @@
+"""The operations of commands: checked values in, a `Result` out (provision/result.py)."""

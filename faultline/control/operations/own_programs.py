@@ -1,0 +1,85 @@
+"""Wait for the user's own programs, or start them anew."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypedDict
+
+from provision.connect.hosts import Hosts, divided
+from provision.exit_codes import UsageError
+from provision.host.readiness import unready
+from provision.inventory.fields import nearest
+from provision.inventory.model import Host, Inventory
+from provision.result import Listener, Result, reasons
+
+#: Time limit for programs to be ready, and for their end, in seconds.
+READY_SECONDS, STOP_SECONDS = 60.0, 120.0
+
+
+class Readiness(TypedDict):
+    """``not_ready``: {host: {program: reason}}. ``errors``: {host: why it does not answer}."""
+
+    ready: bool
+    not_ready: dict[str, dict[str, str]]
+    errors: dict[str, str]
+
+
+def wait_ready(inventory: Inventory, seconds: float, listener: Listener) -> Result[Readiness]:
+    with Hosts(inventory) as cluster:
+
+        def work(host: Host) -> dict[str, str]:
+            return unready(cluster.connector(host), inventory, host, seconds, every=True)
+
+        return _readiness(cluster, work, inventory.hosts, listener)
+
+
+def restart(
+    inventory: Inventory,
+    hosts: Sequence[Host],
+    process: str | None,
+    listener: Listener,
+    *,
+    empty: bool,
+) -> Result[Readiness]:
+    names = [program.name for program in inventory.programs]
+    if process and process not in names:
+        raise UsageError(f"--process {process}: no program of your own: {nearest(process, names)}")
+    own = {
+        host: programs
+        for host in hosts
+        if (programs := [p.name for p in inventory.programs_of(host) if process in (None, p.name)])
+    }
+    if not own:
+        raise UsageError(f"no program of your own runs on {', '.join(h.name for h in hosts)}")
+    with Hosts(inventory) as cluster:
+
+        def work(host: Host) -> dict[str, str]:
+            folder, connector = inventory.folder(host), cluster.connector(host)
+            words = ["-m", "faults.host.restart", folder, *own[host], *["--empty"] * empty]
+            command = shlex.join([f"{folder}/env/bin/python", "-I", *words])
+            connector.run(command, timeout=STOP_SECONDS)
+            return unready(connector, inventory, host, READY_SECONDS)
+
+        return _readiness(cluster, work, own, listener)
+
+
+def _readiness(
+    cluster: Hosts,
+    work: Callable[[Host], dict[str, str]],
+    hosts: Iterable[Host],
+    listener: Listener,
+) -> Result[Readiness]:
+    """Call `work` on each host, which returns the reasons why programs are not ready."""
+    answers, failed = divided(cluster.each(work, hosts))
+    errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
+    not_ready = {name: programs for name, programs in answers.items() if programs}
+    waiting = {
+        f"{host} {program}": f"not ready: {reason}"
+        for host, programs in not_ready.items()
+        for program, reason in programs.items()
+    }
+    for name, reason in (waiting | errors).items():
+        listener.warn(f"{name}: {reason}")
+    answer = Readiness(ready=not (errors or not_ready), not_ready=not_ready, errors=errors)
+    return Result(answer, ["all are ready"] * answer["ready"], reasons(waiting), reasons(errors))

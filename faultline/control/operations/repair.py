@@ -1,0 +1,103 @@
+"""Bring replicas together: by read repair, by a merge, or through a state file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypedDict, cast
+
+from faultline.control import merge_replicas, user_file
+from faultline.control import read_repair as repairing
+from faultline.control.cluster import Cluster, HostError
+from faultline.control.formats import plural
+from faultline.control.read_repair import Repair, repair_lines
+from provision.exit_codes import CommandError, UsageError
+from provision.inventory.model import Inventory
+from provision.result import Listener, Result, reasons
+
+
+class Transfer(TypedDict, total=False):
+    """A state ``file`` that was written from a ``replica``, or merged into ``targets``."""
+
+    file: str
+    replica: str
+    jobs: list[str]
+    dots: int
+    bytes: int
+    without_deltas: list[str]
+    agreed: bool
+    targets: dict[str, dict[str, Any]]
+
+
+def read_repair(
+    inventory: Inventory,
+    job: str,
+    sources: Sequence[str],
+    targets: Sequence[str],
+    listener: Listener,
+    *,
+    check: bool,
+) -> Result[Repair]:
+    """Repair a job, or all for "". Without ``sources`` or ``targets``, all replicas are."""
+    with Cluster(inventory) as cluster:
+        if job:
+            from faultline.control.jobs import finding  # noqa: PLC0415 - slow
+
+            job = finding.require(cluster, job).name
+        with listener.activity() as report:
+            report("comparing the replicas" if check else "comparing and repairing the replicas")
+            answer = repairing.read_repair(cluster, job, sources, targets, check=check)
+    lines = repair_lines(answer, check=check)
+    return Result(answer, lines, failed="" if answer["converged"] else "\n".join(lines))
+
+
+def merge(
+    inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
+) -> Result[Repair]:
+    with Cluster(inventory) as cluster:
+        answer = repairing.read_repair(cluster, job, sources, targets, check=False)
+    if job and not answer["jobs"]:
+        raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
+    lines = merge_replicas.between_lines(answer, sources, targets)
+    verdict = "unknown" if answer["unreachable"] else "valid" if answer["agreed"] else "invalid"
+    return Result.of_verdict(verdict, answer, lines)
+
+
+def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Transfer]:
+    if path.is_dir() or not path.parent.is_dir():
+        raise UsageError(f"--file {str(path)!r}: allowed is a file in a folder that exists")
+    user_file.require_regular(path)
+    with _with_file(inventory, path) as cluster:
+        answer = cast(Transfer, merge_replicas.export(cluster, source, path, job))
+    jobs = ", ".join(answer["jobs"])
+    lines = [f"{jobs}: {plural(answer['dots'], 'dot')} of {source} written to {path}"]
+    if without := answer.get("without_deltas"):
+        lines.append(f"not written, as their counts cannot be merged: {', '.join(without)}")
+    return Result(answer | {"file": str(path)}, lines)
+
+
+def merge_file(
+    inventory: Inventory, job: str, path: Path, targets: Sequence[str], listener: Listener
+) -> Result[Transfer]:
+    if not path.is_file():
+        raise UsageError(f"--import {str(path)!r}: no such file")
+    with _with_file(inventory, path) as cluster:
+        results = merge_replicas.merge_file(cluster, path, targets, job)
+    good = {n: result for n, result in results.items() if not isinstance(result, HostError)}
+    errors = {n: result.reason for n, result in results.items() if isinstance(result, HostError)}
+    for name, reason in errors.items():
+        listener.warn(f"{name}: {reason}")
+    by_target = good | {name: {"error": reason} for name, reason in errors.items()}
+    agreed, lines = not errors and merge_replicas.agree(good), merge_replicas.file_lines(path, good)
+    answer = Transfer(file=str(path), agreed=agreed, targets=by_target)
+    return Result(answer, lines, "" if agreed else "\n".join(lines), reasons(errors))
+
+
+@contextmanager
+def _with_file(inventory: Inventory, path: Path) -> Iterator[Cluster]:
+    try:
+        with Cluster(inventory) as cluster:
+            yield cluster
+    except OSError as error:
+        raise CommandError(f"{error.filename or path}: {error.strerror}") from error

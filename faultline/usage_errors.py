@@ -1,0 +1,73 @@
+"""Explain a command line that Invoke cannot parse, and suggest what was meant."""
+
+from __future__ import annotations
+
+import difflib
+import os
+import re
+import shlex
+from collections.abc import Iterable
+
+from invoke.exceptions import ParseError
+from invoke.parser.context import ParserContext
+
+#: Options that name what a command is about, and options for the same thing in other commands.
+SELECTORS = ("--job", "--host", "--run", "--name")
+SYNONYMS = {
+    "--job": "--name", "--name": "--job", "--for": "--duration",
+    "--host": "--limit", "--hosts": "--limit",
+}  # fmt: skip
+#: The option that a word without one most likely belongs to, by command.
+MEANT = {
+    "partition": "--isolate", "count": "--words", "heal": "--only", "crash-worker": "--at",
+    "start-job": "--input", "stream": "--input", "retract": "--input",
+    "provision": "--limit", "destroy": "--limit",
+}  # fmt: skip
+#: The same for a number, in this order.
+NUMBERS = ("--cpu", "--worker", "--for", "--limit")
+UNKNOWN = re.compile(r"No idea what '(.*)' is!")
+WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
+
+
+def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
+    """Explain the error in a command line, and suggest what to do."""
+    text, context = str(error), error.context
+    task = context.name if context and context.name else ""
+    if match := WITHOUT_VALUE.search(text):
+        text = f"--{match[1]} needs a value"
+    elif match := UNKNOWN.search(text):
+        text = _unknown(match[1], argv, task, _options(context), list(tasks))
+    return f"{text.rstrip('!.')}; see: {f'fab --help {task}' if task else 'fab -l'}"
+
+
+def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: list[str]) -> str:
+    previous = argv[argv.index(word) - 1] if word in argv[1:] else ""
+    if previous.startswith("--") and [a.partition("=")[0] for a in argv].count(previous) > 1:
+        return f"{previous} is given twice"
+    if previous == task and task in MEANT and not word.startswith("-"):
+        option = "--for" if task == "partition" and word[:1].isdigit() else MEANT[task]
+        return f"{word}: {task} takes options only, such as {option} {shlex.quote(word)}"
+    if os.path.exists(word) or "/" in word:
+        return (
+            f"{word}: a file too many: the shell has expanded a glob, or a name has a blank; "
+            "put quotes around it, --input '/path/*.txt'"
+        )
+    if word.startswith("-"):
+        synonym = SYNONYMS.get(word.partition("=")[0], "")
+        meant = f", did you mean {synonym}?" if synonym in options else _close(word, options)
+        return f"{word}: no such option{meant}"
+    similar = _close(word, tasks)
+    if not task or similar:
+        return f"{word}: no such command{similar}"
+    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
+    option = next((name for name in likely if name in options), "")
+    return f"{word}: {task} takes options only{option and f', such as {option} {word}'}"
+
+
+def _options(context: ParserContext | None) -> list[str]:
+    return [] if context is None else [name for name in context.flag_names() if len(name) > 2]
+
+
+def _close(word: str, names: Iterable[str]) -> str:
+    similar = difflib.get_close_matches(word.partition("=")[0], list(names), n=2, cutoff=0.7)
+    return f", did you mean {' or '.join(similar)}?" if similar else ""
