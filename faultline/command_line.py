@@ -4,6 +4,7 @@ of scenarios and of the dashboard."""
 from __future__ import annotations
 
 import shlex
+import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from inspect import Parameter, Signature
 from os.path import expanduser
@@ -112,9 +113,9 @@ def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
     options, program = typed[:begin], typed[begin:]
     if program[:1] == ["--"]:
         program = program[1:]
-    elif program and " " in program[0]:
+    elif program and " " in program[0] and not shutil.which(program[0]):
         return typed
-    line = program[0] if len(program) == 1 else shlex.join(program)
+    line = program[0] if len(program) == 1 and not shutil.which(program[0]) else shlex.join(program)
     return [*options, *[f"--command={VALUE}{line}"] * bool(program)]
 
 

@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
-from faultline.tasks.options import (, path_of
+from faultline.tasks.options import (
+    path_of,
     Duration,
     File,
     Names,

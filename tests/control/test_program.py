@@ -98,6 +98,17 @@ def test_a_program_is_run_with_its_arguments(
     assert json.loads(capfd.readouterr().out) == {"exit_code": 0, "output": printed, "errors": ""}
 
 
+def test_a_program_may_have_a_blank_in_its_path(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    (shell := tmp_path / "my shell").symlink_to("/bin/sh")
+    program = Program(executor_class=Executor, config_class=Config)
+    program.run(
+        ["fab", "--search-root", str(CHECKOUT), "exec", "--json", str(shell), "-c", "echo a"]
+    )
+    assert json.loads(capfd.readouterr().out)["output"] == "a\n"
+
+
 def test_fab_itself_and_a_script() -> None:
     """The program that Fabric installs becomes ours once it has loaded the fabfile."""
     for command in (["-m", "fabric", "top", "--limt"], ["scripts/read_repair", "--limt"]):
