@@ -7,6 +7,7 @@ was reported already.
 from __future__ import annotations
 
 import ipaddress
+import os
 from pathlib import Path
 from typing import Any
 
@@ -198,7 +199,7 @@ def _check_ssh(
 def resolve(path: str, base: Path) -> Path:
     """Return a path in the inventory: ~ is the home folder, and relative paths start from
     `base`."""
-    return base / Path(path).expanduser()
+    return base / os.path.expanduser(path)
 
 
 def switch_address(subnet: ipaddress.IPv4Network) -> ipaddress.IPv4Address:

@@ -81,7 +81,8 @@ def variables() -> Field:
             _refuse_unless(bool(re.fullmatch(r"[A-Za-z_]\w*", name)) and isinstance(text, str))
         return tuple(value.items())
 
-    return Field('a table of texts, such as { LOG = "debug" }', accept, ())
+    names = "names have letters, digits and _, and do not start with a digit"
+    return Field(f'a table of texts, such as {{ LOG = "debug" }}; {names}', accept, ())
 
 
 def address() -> Field:
@@ -112,7 +113,8 @@ def absolute_path(default: Any = REQUIRED) -> Field:
     Spaces and quotes are refused, as the path is written into other programs' files.
     """
     part = r"/(?!\.\.(/|$))[A-Za-z0-9._-]+"
-    return text(rf"({part})+", "an absolute path of letters, digits, . _ and -", default)
+    allowed = "an absolute path of A-Z, a-z, 0-9, . _ and -, without .., // or a / at its end"
+    return text(rf"({part})+", allowed, default)
 
 
 def size(default: int | str, minimum: int = 1) -> Field:

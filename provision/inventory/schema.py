@@ -53,11 +53,17 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "max_deliveries": fields.number(1, 1000, default=10),
         # Without one: in wait mode a majority of the servers, else 1.
         "write_quorum": fields.number(1, 64, default=None),
-        "user": fields.text(r"([a-z_][a-z0-9_-]{0,31})?", "the name of a system user", default=""),
+        "user": fields.text(
+            r"([a-z_][a-z0-9_-]{0,31})?",
+            "the name of a system user: 1 to 32 of a-z, 0-9, _ and -, starting with a letter or _",
+            default="",
+        ),
     },
     "job": {
-        "input": fields.text(r".*", 'a glob, such as "books/*.txt"', default=""),
-        "tokenizer": fields.text(r"[a-z][a-z0-9_-]*", "the name of a tokenizer", "whitespace"),
+        "input": fields.text(r".*", 'one glob in one line, such as "books/*.txt"', default=""),
+        "tokenizer": fields.text(
+            r"[a-z][a-z0-9_-]*", '"whitespace" or "letters" or "tweets-csv"', "whitespace"
+        ),
         "encoding_errors": fields.choice("strict", "replace", default="strict"),
         "split_size": fields.size("auto"),
         "top": fields.number(0, 1_000_000, default=10),
@@ -72,13 +78,21 @@ TABLES: dict[str, dict[str, fields.Field]] = {
 }
 HOST = {"name": fields.text(NAME, NAME_ALLOWED), "address": fields.address()}
 # A namespace's name is fl-<cluster>-<host>. It can be parsed only if the host has no hyphen.
-NETNS_HOST = HOST | {"name": fields.text(r"[a-z][a-z0-9]{0,11}", "1 to 12 of a-z and 0-9")}
+NETNS_HOST = HOST | {
+    "name": fields.text(r"[a-z][a-z0-9]{0,11}", "1 to 12 of a-z and 0-9, starting with a letter")
+}
 SSH_ONLY = {
-    "user": fields.text(r"[A-Za-z_][A-Za-z0-9_.-]{0,31}", "a login name", default=""),
+    "user": fields.text(
+        r"[A-Za-z_][A-Za-z0-9_.-]{0,31}",
+        "a login name: 1 to 32 of A-Z, a-z, 0-9, _ . and -, starting with a letter or _",
+        default="",
+    ),
     "port": fields.number(1, 65535, default=0),
     "identity_file": fields.text(r".+", "a path", default=""),
-    "proxy_command": fields.text(r".+", "a command line", default=""),
-    "ssh_address": fields.text(r"[A-Za-z0-9.:_-]+", "an address or host name", default=""),
+    "proxy_command": fields.text(r".+", "a command line without line breaks", default=""),
+    "ssh_address": fields.text(
+        r"[A-Za-z0-9.:_-]+", "an address or host name of A-Z, a-z, 0-9, . : _ and -", default=""
+    ),
     "data": fields.absolute_path(default=DEFAULT_DATA),
 }
 SSH_HOST = HOST | SSH_ONLY

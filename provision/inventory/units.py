@@ -85,7 +85,7 @@ def number(minimum: float, maximum: float) -> Quantity[float]:
     """Accept a number that may have a fraction."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1}, minimum, maximum),
-        f"a number from {minimum:g} to {maximum:g}",
+        f"a number from {minimum:.15g} to {maximum:.15g}",
     )
 
 
@@ -93,7 +93,8 @@ def size(minimum: int = 1) -> Quantity[int]:
     """Accept a size, in bytes."""
     return Quantity(
         lambda text: int(_number(text, WHOLE, SIZES, minimum, LARGEST)),
-        "a number of bytes, or a size such as 16MB (10^6 bytes) or 16MiB (2^20)",
+        f"a size from {_describe_size(minimum)} to {_describe_size(LARGEST)}: a whole number of"
+        " bytes, or of kB, MB (10^6 bytes), GB, KiB, MiB (2^20) or GiB",
     )
 
 
@@ -118,16 +119,23 @@ def share() -> Quantity[float]:
     """Accept a part of one: 0.25 or 25%."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1, "%": 0.01}, 0, 1),
-        "a number from 0 to 1, or a percentage",
+        "a number from 0 to 1, or a percentage from 0% to 100%",
     )
 
 
 def describe_duration(seconds: float) -> str:
     """Format a duration in the largest unit that needs no fraction: 0.05 is 50ms."""
+    if seconds > 86400 and seconds % 86400 == 0:
+        return f"{seconds // 86400:.0f}d"
     for unit, length in (("h", 3600), ("m", 60), ("s", 1)):
         if seconds and seconds % length == 0:
             return f"{seconds // length:.0f}{unit}"
     return f"{seconds * 1000:g}ms" if seconds < 1 else f"{seconds:g}s"
+
+
+def _describe_size(size: int) -> str:
+    unit = next(unit for unit in ("GiB", "MiB", "KiB", "B") if size % SIZES[unit.lower()] == 0)
+    return f"{size // SIZES[unit.lower()]}{unit}"
 
 
 def _number(

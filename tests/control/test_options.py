@@ -66,7 +66,7 @@ def test_split_size(typed: str, value: int | str) -> None:
 
 @pytest.mark.parametrize("typed", ["0", "0MB", "-1", "1.5MB", "8TB", "MB", "", "auto ", "8MB x"])
 def test_split_size_refused(typed: str) -> None:
-    with pytest.raises(UsageError, match=r"--split-size '.*': allowed is auto, or a number"):
+    with pytest.raises(UsageError, match=r"--split-size '.*': allowed is auto, or a size from 1B"):
         options.SPLIT_SIZE.option("--split-size", typed)
 
 

@@ -56,7 +56,7 @@ REFUSED = {
     ),
     "split size": (
         ["--input", "{folder}/open.txt", "--split-size", "0"],
-        "--split-size '0': allowed is auto, or a number of bytes, or a size such as",
+        "--split-size '0': allowed is auto, or a size from 1B to 1024GiB: a whole number",
     ),
     "publish": (
         ["--input", "{folder}/open.txt", "--publish", "0"],

@@ -129,7 +129,7 @@ def _ports(typed: Typed) -> tuple[int, ...]:
 def _rate(typed: Typed) -> str:
     """Return the bandwidth limit in tc's syntax. Raises UsageError."""
     if typed is not None and not re.fullmatch(RATE, typed):
-        raise UsageError(f"--rate {typed!r}: allowed are such as 1mbit, 500kbit, 1gbit")
+        raise UsageError(f"--rate {typed!r}: allowed is 1 to 999999 kbit, mbit or gbit: 500kbit")
     return typed or ""
 
 

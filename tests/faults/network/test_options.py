@@ -48,7 +48,7 @@ REFUSED = [
     ({"at_random": True, "seed": "x"}, "a whole number from 0"),
     ({"loss": "0"}, "from 0.01 to 100"),
     ({"loss": "all"}, "from 0.01 to 100"),
-    ({"rate": "fast"}, "--rate 'fast': allowed are such as 1mbit"),
+    ({"rate": "fast"}, "--rate 'fast': allowed is 1 to 999999 kbit"),
     ({"rate": "1mbit; reboot"}, "--rate"),
     ({"delay": "50"}, "--delay '50': allowed is a duration from 0.1ms to 30s: in seconds, or with"),
     ({"delay": "0ms"}, "--delay '0ms': allowed is a duration from 0.1ms"),

@@ -186,8 +186,10 @@ REFUSED = {
     "size": ({"job": {"split_size": "16XB"}}, "[job] split_size = '16XB': allowed is"),
     "size where nothing is automatic": (
         {"repair": {"bytes_per_second": "auto"}},
-        "[repair] bytes_per_second = 'auto': allowed is a number of bytes, or a size such as",
+        "[repair] bytes_per_second = 'auto': allowed is a size from 1B to 1024GiB: a whole number",
     ),
+    "home of nobody": ({"job": {"credentials": "~no-such-user/env"}}, "no such file"),
+    "too little memory": ({"redis": {"max_memory": "16MB"}}, "or a size from 16MiB to 1024GiB"),
     "no bytes at all": ({"repair": {"bytes_per_second": 0}}, "[repair] bytes_per_second = 0: "),
     "repair in the past": (
         {"repair": {"interval_seconds": -1}},
