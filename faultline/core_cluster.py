@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
 from faultline import command_process
@@ -17,13 +16,14 @@ from faultline.tasks.results import ResultCommands
 from provision.connect.factory import abilities
 from provision.exit_codes import INTERRUPTED, CommandError
 from provision.named_inventory import open_inventory
+from wc.core.user_paths import absolute
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
     """A cluster with the commands that chaos, experiments and the dashboard are made of."""
 
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
-        self._path = str(Path(inventory).expanduser().absolute()) if inventory else None
+        self._path = absolute(os.fspath(inventory)) if inventory else None
 
     @classmethod
     def commands(cls) -> dict[str, Command]:

@@ -1,23 +1,23 @@
 """Commands that are made of other commands: experiments, chaos, grading and the dashboard."""
 
-import os
 import secrets
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
 from faultline.tasks.options import (
-    path_of,
     Duration,
     File,
     Names,
     Number,
     Text,
     Value,
+    path_of,
 )
 from provision.inventory import units
 from provision.inventory.units import listed
 from provision.result import Result
+from wc.core import user_paths
 
 if TYPE_CHECKING:
     from faultline.chaos.commands import Judgements
@@ -198,7 +198,7 @@ class StudyCommands(Commands):
             seconds=units.duration(1, 86400).option("--timeout", timeout),
             keep_client=keep_client,
             all_runs=all_runs,
-            data=os.path.abspath(data) if data else "",
+            data=user_paths.pattern(str(data)) if data else "",
         )
         return grade(
             str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,

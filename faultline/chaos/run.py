@@ -142,19 +142,19 @@ class Run:
 
     def _count(self, seconds: float) -> None:
         """Count all files, change one, and count that one again."""
-        until, pattern = self._history.now() + seconds, Path(self._pattern)
+        until, pattern = self._history.now() + seconds, self._pattern
         if self._may_change:
             folder = self._folder / f"{self._name}-{len(self._jobs)}"
-            shutil.copytree(pattern.parent, folder, copy_function=os.link)
-            pattern = folder / pattern.name
-        job = self._begin("start-job", "--input", str(pattern), "--split-size", "64KB", "--no-wait")
+            shutil.copytree(os.path.dirname(pattern), folder, copy_function=os.link)
+            pattern = str(folder / os.path.basename(pattern))
+        job = self._begin("start-job", "--input", pattern, "--split-size", "64KB", "--no-wait")
         with suppress(CommandError):  # it may end later, once all is healed
             wait = ("start-job", "--name", job, "--top", "0")
             self._fab(*wait, codes=(0, 1, 2), timeout=max(1.0, seconds))
             if self._may_change:
                 self._revised.add(job)
                 with self._history.operation("work", "revise", job):
-                    _append_text(min(pattern.parent.iterdir()))
+                    _append_text(min(folder.iterdir()))
                     remaining = max(1.0, until - self._history.now())
                     self._fab(*wait, "--update", codes=(0, 1, 2), timeout=remaining)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shlex
 import sys
 from collections.abc import Sequence
 from typing import Any
@@ -11,6 +12,15 @@ from typing import Any
 SHOWN_DIGEST = 8
 #: Words longer than this, in characters, are shortened on screen, never in --json.
 SHOWN_WORD = 60
+#: Maximum number of a job's inputs that a message names.
+SHOWN_INPUTS = 10
+
+
+def format_inputs(globs: str) -> str:
+    """Format a job's globs, a line each, as options of a command: all of them, or none."""
+    if len(lines := globs.split("\n")) > SHOWN_INPUTS:
+        return f"--input ... (its {len(lines):,} inputs)"
+    return " ".join(f"--input {shlex.quote(line)}" for line in lines)
 
 
 def format_size(count: float) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterable, Sequence
 from typing import NotRequired, cast
 
@@ -11,6 +10,7 @@ from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import (
     columns,
     format_duration,
+    format_inputs,
     format_size,
     plural,
     printable,
@@ -142,11 +142,10 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
             "their origins' drivers have these counted again"
         )
     for base in answer.get("disputed_bases", ()):
-        inputs = " ".join(f"--input {shlex.quote(glob)}" for glob in base["input"].split("\n"))
         lines.append(
             f"the replicas have different counts of the same splits inside the base of "
             f"{base['origin']}, and it is unknown which are right; start the job anew: "
-            f"fab start-job --replace --name {base['job']} {inputs}"
+            f"fab start-job --replace --name {base['job']} {format_inputs(base['input'])}"
         )
     if answer["converged"]:
         lines.append("all replicas hold the same")

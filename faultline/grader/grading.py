@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import socket
 from collections import Counter
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from faultline.grader.judge import Verdict, judge
 from faultline.grader.task import Outcome, Task
 from provision.build.cache import DATA
 from provision.exit_codes import CommandError, UsageError
+from wc.core.user_paths import FILE, escape, is_literal, patterns, unescape
 
 #: The serial count with which results are compared.
 SERIAL = run_path(str(DATA / "labs/serial.py"))
@@ -44,15 +46,23 @@ class Data:
     ``digest`` changes with the files.
     """
 
-    def __init__(self, pattern: str) -> None:
-        """Count the files serially. Raises UsageError if none matches."""
-        parts = Path(os.path.abspath(pattern)).parts
-        fixed = next((n for n, part in enumerate(parts) if set(part) & set("*?[")), len(parts) - 1)
-        self.folder = Path(*parts[:fixed])
+    def __init__(self, pattern: str, copies: Path | None = None) -> None:
+        """Count the files serially. Raises UsageError if none matches.
+
+        A submission gets one glob, so the files of `{a,b}` are copied to the new folder ``copies``.
+        """
+        try:
+            globs = patterns([pattern.removeprefix(FILE)])
+        except ValueError as error:
+            raise UsageError(f"--data {error}") from None
+        paths = [path for glob in globs for path in _files(glob)]
+        if copies and len(globs) > 1:
+            globs = [_copy(paths, copies)]
+            paths = _files(globs[0])
+        parts = Path(globs[0]).parts
+        fixed = next((n for n, part in enumerate(parts) if not is_literal(part)), len(parts) - 1)
+        self.folder = Path(*map(unescape, parts[:fixed]))
         self.pattern = "/".join(parts[fixed:])
-        paths = [Path(path) for path in SERIAL["files"]([os.path.join(self.folder, self.pattern)])]
-        if not paths:
-            raise UsageError(f"--data {pattern}: no file matches")
         self.expected: Mapping[str, Counter[str]] = {
             str(path.relative_to(self.folder)): SERIAL["count"](str(path)) for path in paths
         }
@@ -62,6 +72,22 @@ class Data:
             with (self.folder / name).open("rb") as file:
                 total.update(hashlib.file_digest(file, "sha256").digest())
         self.digest = total.hexdigest()
+
+
+def _files(glob: str) -> list[Path]:
+    """Return the files that a submission's own glob will find. Raises UsageError if none."""
+    if not (paths := SERIAL["files"]([glob])):
+        raise UsageError(f"--data {glob}: no file matches")
+    return [Path(path) for path in paths]
+
+
+def _copy(paths: list[Path], folder: Path) -> str:
+    """Copy files to a new folder that submissions may read, and return their glob."""
+    folder.mkdir()
+    folder.chmod(0o755)
+    for number, path in enumerate(dict.fromkeys(paths), 1):
+        shutil.copyfile(path, folder / f"{number}-{path.name}").chmod(0o644)
+    return f"{escape(str(folder))}/*"
 
 
 def grade(

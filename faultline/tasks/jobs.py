@@ -156,8 +156,8 @@ class JobCommands(Commands):
             raise UsageError("input is an empty list: name the files")
         if not inputs and name is None and not (replace or update):
             if inventory.job.input:
-                inputs = [inventory.job.input]
-                named = input_patterns.format_globs(inventory.job.input)
+                inputs = input_patterns.of_inventory(inventory)
+                named = input_patterns.format_globs("\n".join(inputs))
                 listener.say(f"counting {named}, the [job] input of {inventory.path}")
                 listener.say("other files: fab start-job --input '/path/*.txt'")
             elif not options.keys() & {"split_size", "local", "commit"}:
@@ -193,24 +193,25 @@ class JobCommands(Commands):
 
         Example: fab stream --input '/data/books/**/*.txt' --rate 50 --loop --duration 60
         """
+        from faultline.control.jobs import input_patterns
         from faultline.control.jobs.options import job_request
         from faultline.control.operations import stream
         from faultline.control.stream.options import as_stream, stream_options
 
         inventory, inputs = self._open(), listed(input, None)
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
-        finds_rate = options.get("rate") == "max"
-        settings = stream_options(**options | {"rate": 1} if finds_rate else options)
+        settings = stream_options(**options)
         if bool(inputs) == bool(settings.watch):
             raise UsageError(
                 "say which files to send, by one of --input '/path/*.txt' and --watch /path"
             )
         job = job_request(
-            inventory, inputs or [f"{settings.watch}/*"], name=name, tokenizer=tokenizer,
+            inventory, inputs or input_patterns.of_folder(settings.watch),
+            name=name, tokenizer=tokenizer,
             encoding_errors=encoding_errors, repair=repair,
         )  # fmt: skip
         request = as_stream(inventory, job, settings)
-        if finds_rate:
+        if options.get("rate") == "max":
             return stream.highest_rate(inventory, request, self._listener)
         return stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
 

@@ -7,7 +7,6 @@ only what carries that name is ever removed.
 
 from __future__ import annotations
 
-import glob
 import ipaddress
 from dataclasses import dataclass
 from pathlib import Path
@@ -106,7 +105,7 @@ class Job:
     shared_files: bool
     adopt_after: int
     credentials: str
-    input: str = ""
+    input: str = ""  # as typed: relative to the inventory's folder
 
 
 @dataclass(frozen=True)
@@ -297,8 +296,6 @@ def _build(
     cluster["known_hosts"] = resolve(cluster["known_hosts"], base)
     if job["shared_files"] is None:
         job["shared_files"] = cluster["connection"] in LOCAL
-    if job["input"] and "://" not in job["input"]:
-        job["input"] = str(resolve(job["input"], Path(glob.escape(str(base.absolute())))))
     if job["credentials"]:
         job["credentials"] = str(resolve(job["credentials"], base))
     for host in hosts:
@@ -313,7 +310,7 @@ def _build(
         workers=Workers(**workers),
         job=Job(**job),
         # Unlike other paths it is relative to the command's current folder.
-        runs=Runs(Path(tables["runs"]["folder"]).expanduser(), tables["runs"]["keep"]),
+        runs=Runs(resolve(tables["runs"]["folder"], Path()), tables["runs"]["keep"]),
         hosts=tuple(Host(**host) for host in hosts),
         programs=programs,
     )

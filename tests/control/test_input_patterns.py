@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from faultline.control.jobs.input_patterns import format_globs, joined
+from faultline.control.jobs.input_patterns import is_same, joined, of_inventory
 from provision.exit_codes import UsageError
+from provision.inventory.model import load
+from wc.inputs.expand import expand_all
 
 
 @pytest.mark.parametrize(
@@ -26,11 +28,36 @@ def test_braces_and_several_globs(typed: list[str], expected: str) -> None:
     assert joined(typed) == expected
 
 
-def test_a_relative_glob_is_the_callers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    assert joined(["*.txt", "{a,b}"]) == f"{tmp_path}/*.txt\n{tmp_path}/a\n{tmp_path}/b"
-    (tmp_path / "{a,b}").touch()  # a file's own name may have braces in it
-    assert format_globs(joined(["{a,b}"])) == f"{tmp_path}/{{a,b}}"
+@pytest.mark.parametrize("name", ["lab[2]", "lab{2,3}", "lab?"])
+def test_the_folder_that_a_glob_starts_from_is_no_glob(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    # Given a working folder, which is also the home, whose name would match another folder
+    here = tmp_path / name
+    for path in (
+        "lab2/a1",
+        "far/a1",
+        "far/in/b",
+        *(f"{name}/{n}" for n in ("a1", "a[1]", "{a,b}")),
+    ):
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text("x")
+    (here / "link").symlink_to("../far/in")
+    monkeypatch.chdir(here)
+    monkeypatch.setenv("HOME", str(here))
+    (here / "i.toml").write_text('[cluster]\nname = "lab"\n[job]\ninput = "{a?,a1}"')
+    # Expect the files that a shell finds, and a file by its own name
+    for typed, expected in [
+        *((glob, here / "a1") for glob in ("a?", "~/a?", "{a1,~/a1}", "file://a?")),
+        *((glob, tmp_path / "far/a1") for glob in ("link/../a?", "l*/../a1", "../far/in/../a1")),
+        *((glob, here / glob) for glob in ("a[1]", "{a,b}")),
+        (of_inventory(load("i.toml"))[0], here / "a1"),
+    ]:
+        [file] = expand_all(joined([typed]).split("\n"), "whitespace")
+        assert expected.samefile(file.path.removeprefix("file://")), typed
+    # and a job of an earlier version to be the same, unless it has counted the other folder
+    assert is_same(f"{here}/a[1]", joined(["a[1]"]))
+    assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
 
 
 @pytest.mark.parametrize("typed", ["", "/a\n/b", "/a/{1..3}.txt"])

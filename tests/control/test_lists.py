@@ -9,8 +9,6 @@ import pytest
 
 import faultline
 from faultline.api import COMMANDS
-from faultline.control.jobs import input_patterns
-from provision.exit_codes import UsageError
 
 
 @pytest.mark.parametrize(
@@ -40,5 +38,3 @@ def test_a_list_that_would_mean_something_else_is_refused(tmp_path: Path) -> Non
         cluster.kill(host=["h1", "h2"])
     with pytest.raises(faultline.Error, match="--limit is given twice"):
         cluster.run("destroy", "--limit", "h1", "--limit", "h2")
-    with pytest.raises(UsageError, match=r"3,000 inputs .* by a pattern"):
-        input_patterns.joined([f"/{number:050}" for number in range(3000)])

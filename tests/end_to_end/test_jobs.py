@@ -120,6 +120,20 @@ def test_several_inputs(cluster: TestCluster, folder: Path) -> None:
     assert cluster.json("verify", "--job", "several")["verdict"] == "valid"
 
 
+def test_more_paths_than_a_command_line_holds(cluster: TestCluster, folder: Path) -> None:
+    # Given a job of files that are named one by one; a name, read as a glob, matches another
+    paths = [folder / f"{'long-' * 40}{name}" for name in ("[1]", *range(700))]
+    for path in paths:
+        path.write_text("word")
+    typed = [f"--input={path}" for path in paths]
+    assert cluster.json("start-job", *typed, "--name", "many")["words"] == [["word", 701]]
+    assert "and 691 more" in cluster.fab("start-job", typed[0], "--name", "many", code=2).stderr
+    # If that file is deleted and retracted with most others, expect the one that it matches to stay
+    paths[0].unlink()
+    cluster.fab("retract", typed[0], *typed[3:], "--job", "many")
+    assert cluster.json("top", "--job", "many")["words"] == [["word", 2]]
+
+
 def test_a_running_job_is_cancelled(cluster: TestCluster, folder: Path) -> None:
     (folder / "a.txt").write_text("one two")
     with stopped(workers(cluster)):

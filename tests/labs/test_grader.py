@@ -104,6 +104,16 @@ def test_wrong_usage(tmp_path: Path, options: tuple[str, ...], message: str) -> 
     assert message in json.loads(printed)["error"]["message"]
 
 
+def test_data_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, text in {"lab[2]/a": "a", "lab[2]/b": "b", "lab2/a": "wrong"}.items():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.chdir(tmp_path / "lab[2]")
+    for data in (Data("*"), Data("{a,b}", tmp_path / "copies")):
+        assert list(data.expected.values()) == [{"a": 1}, {"b": 1}]
+        assert {path.name for path in data.folder.glob(data.pattern)} == set(data.expected)
+
+
 def test_serial_and_parallel_print_the_same(tmp_path: Path) -> None:
     (tmp_path / "a.txt").write_text("one two two\nthree")
     (tmp_path / "b.txt").write_text("three three four")

@@ -146,9 +146,9 @@ def _files(cfg: Config, options: argparse.Namespace) -> Answer:
     files = ended.revisable(folder)
     live = {file.path: file for file in files.live}  # a stream may count one several times
     answer: dict[str, Any] = {"host": cfg.host, "revision": files.revision}
-    if options.input:
-        matchers = [globs.matcher(pattern) for pattern in options.input.split("\n")]
-        live = {path: f for path, f in live.items() if any(matches(path) for matches in matchers)}
+    if patterns := json.load(sys.stdin) if options.stdin else options.input:
+        matches = globs.matcher(*patterns.split("\n"))
+        live = {path: file for path, file in live.items() if matches(path)}
     else:
         answer["replaced"] = maybe_replaced(live.values(), ended.counted_from_ns(folder))
         answer["ignored"] = ended.ignored(folder)

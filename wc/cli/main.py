@@ -108,6 +108,7 @@ def parser() -> argparse.ArgumentParser:
             sub.add_argument(
                 "--input", default="", help="only files that match these globs, one per line"
             )
+            sub.add_argument("--stdin", action="store_true", help="read --input there, as JSON")
         if name == "top":
             sub.add_argument("--repair", action="store_true", help="run read repair first")
         if name == "compare":

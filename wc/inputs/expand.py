@@ -15,6 +15,7 @@ from operator import itemgetter
 from pathlib import Path
 
 from wc.core.printable import printable
+from wc.core.user_paths import FILE, is_literal, unescape
 from wc.inputs import beginning, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand_url import expand_url
@@ -50,18 +51,25 @@ def expand(
     matches. ``progress`` is called at intervals with the number of files seen.
     Raises InputError, or ValueError for an unknown tokenizer.
     """
+    if pattern.startswith(f"{FILE}/"):
+        local = expand(pattern[len(FILE) :], tokenizer, errors, none_ok=none_ok, progress=progress)
+        return [
+            file._replace(path=FILE + file.path, mtime_ns=storage.status(FILE + file.path).version)
+            for file in local
+        ]
     if storage.is_url(pattern):
         files, problems = expand_url(pattern, tokenizer, errors)
         _require_good(pattern, files, problems, none_ok=none_ok)
         return files
     if not os.path.isabs(pattern):
         raise InputError(f"{pattern}: give an absolute path, hosts have folders of their own")
-    if os.path.isdir(pattern):  # Path.is_dir would raise in a closed folder
-        raise InputError(f"{pattern} is a directory: name its files, for example {pattern}/*.txt")
+    name = unescape(pattern) if is_literal(pattern) and not os.path.isfile(pattern) else pattern
+    if os.path.isdir(name):  # Path.is_dir would raise in a closed folder
+        raise InputError(f"{name} is a directory: name its files, for example {pattern}/*.txt")
     files, problems = [], []
     walk = Walk(pattern, lambda: progress(len(files)))
     # A file's own name may have brackets in it.
-    paths: Iterable[tuple[str, bool]] = [(pattern, False)] if os.path.isfile(pattern) else walk
+    paths: Iterable[tuple[str, bool]] = [(name, False)] if os.path.isfile(name) else walk
     try:
         for path, is_regular in paths:
             try:
@@ -113,7 +121,8 @@ def expand_all(
     does, also if one of several patterns matches nothing."""
     files: list[InputFile] = []
     for pattern in patterns:
-        before = len(files)
+        if (before := len(files)) % PROGRESS_FILES == 0:
+            progress(before)
         files += expand(
             pattern,
             tokenizer,

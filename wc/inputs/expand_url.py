@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from itertools import takewhile
 from typing import Any
 
 from wc.core.links import is_link, without_secret
-from wc.inputs import beginning, storage
+from wc.core.user_paths import is_literal, unescape
+from wc.inputs import beginning, globs, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.jobs.manifest import InputFile
 from wc.text import tokenizers
@@ -20,15 +22,15 @@ CONNECTIONS = 64
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
     """Return matching files, sorted by URL, and problems with others. Raises OSError."""
     whole = not tokenizers.tokenizer(tokenizer).splittable
-    has_query = is_link(pattern) and "?" in pattern
-    is_glob = not has_query and any(sign in pattern for sign in "*?[")
+    is_glob = globs.is_glob(pattern)
+    if not (is_glob or globs.has_query(pattern)):
+        pattern = unescape(pattern)
     system, name = storage.filesystem(pattern) if is_glob else storage.source(pattern)
     scheme, _, location = pattern.partition("://")
     with storage.translate_errors(pattern):
         matches: dict[str, Any] = {}
         if is_glob:
-            with _every_folder(system):
-                matches = system.glob(name, detail=True)
+            matches = _glob(system, name)
         elif is_link(pattern):
             matches[name] = system.info(name)
         else:
@@ -59,9 +61,23 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
     return files, [problem for problem in found if isinstance(problem, str)]
 
 
+def _glob(system: Any, pattern: str) -> dict[str, Any]:
+    """Return the ``info`` of each file that matches. fsspec's own glob has other rules than paths:
+    it also matches hidden files."""
+    parts = pattern.split("/")
+    fixed = len(list(takewhile(is_literal, parts[:-1])))
+    folder = unescape("".join(f"{part}/" for part in parts[:fixed]))
+    with _every_folder(system):
+        depth = None if "**" in parts else len(parts) - fixed
+        found = system.find(folder, maxdepth=depth, detail=True)
+    if pattern in found:  # a file's own name may have brackets in it
+        return {pattern: found[pattern]}
+    return {path: found[path] for path in filter(globs.matcher(pattern), found)}
+
+
 @contextmanager
 def _every_folder(system: Any) -> Iterator[None]:
-    """Raise an error for a folder that cannot be listed, which fsspec's glob would leave out."""
+    """Raise an error for a folder that cannot be listed, which fsspec's find would leave out."""
     listing = system.ls
 
     def ls(path: str, *given: Any, **options: Any) -> Any:
@@ -69,7 +85,7 @@ def _every_folder(system: Any) -> Iterator[None]:
             return listing(path, *given, **options)
         except FileNotFoundError:
             raise
-        except OSError as error:  # glob ignores these
+        except OSError as error:  # find ignores these
             raise RuntimeError(f"{path} cannot be listed: {error}") from error
 
     system.ls = ls

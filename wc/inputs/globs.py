@@ -9,24 +9,37 @@ import re
 from collections.abc import Callable
 
 from wc.core.links import is_link, without_secret
+from wc.core.user_paths import MAGIC, is_literal, unescape
 
-#: A wildcard within a name: a star, a question mark, or a set of characters.
-MAGIC = re.compile(r"\*|\?|\[!?\]?[^\]]*\]")
 #: Matches any number of folders that are not hidden.
 FOLDERS = r"(?:[^./][^/]*/)*"
 
 
-def matcher(pattern: str) -> Callable[[str], bool]:
-    """Return a function that returns True if ``pattern`` matches a path: literally, or as a glob
+def matcher(*patterns: str) -> Callable[[str], bool]:
+    """Return a function that returns True if a pattern matches a path: literally, or as a glob
     in which ``**`` crosses folders. As in the shell, only a dot matches a leading dot. A link with
-    a query is no glob; it may be given as messages show it."""
-    if is_link(pattern) and "?" in pattern:
-        return lambda path: without_secret(path) == without_secret(pattern)
+    a query is no glob; it may be given as messages show it.
+
+    Patterns without wildcards are looked up, so that there may be one for each of many files.
+    """
+    names = {without_secret(name) for pattern in patterns for name in (pattern, unescape(pattern))}
+    regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]
+    return lambda path: without_secret(path) in names or any(r.fullmatch(path) for r in regexes)
+
+
+def is_glob(pattern: str) -> bool:
+    return not (is_literal(pattern) or has_query(pattern))
+
+
+def has_query(pattern: str) -> bool:
+    return is_link(pattern) and "?" in pattern
+
+
+def _path_regex(pattern: str) -> re.Pattern[str]:
     *folders, last = pattern.split("/")
     regex = "".join(FOLDERS if part == "**" else name_regex(part) + "/" for part in folders)
     regex += FOLDERS + r"[^./][^/]*" if last == "**" else name_regex(last)
-    whole = re.compile(regex, re.DOTALL)
-    return lambda path: path == pattern or whole.fullmatch(path) is not None
+    return re.compile(regex, re.DOTALL)
 
 
 def name_regex(part: str) -> str:

@@ -13,7 +13,8 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 
-from wc.inputs.globs import MAGIC, name_regex
+from wc.core.user_paths import is_literal, unescape
+from wc.inputs.globs import name_regex
 
 #: Errors of a path that is no folder, or no longer exists.
 NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
@@ -36,7 +37,7 @@ class Walk(Iterable[tuple[str, bool]]):
         self._progress = progress  # called at each folder
         self._parts = pattern.split("/")[1:]
         self._names = [
-            re.compile(name_regex(part), re.DOTALL) if MAGIC.search(part) else None
+            None if is_literal(part) else re.compile(name_regex(part), re.DOTALL)
             for part in self._parts
         ]
         self._entered: set[tuple[int, int, int]] = set()
@@ -49,7 +50,7 @@ class Walk(Iterable[tuple[str, bool]]):
                 parts = self._enter(folder or "/", parts)
                 listed = {part for part in parts if self._names[part]}
                 for part in parts - listed:
-                    path = f"{folder}/{self._parts[part]}"
+                    path = f"{folder}/{unescape(self._parts[part])}"
                     if part < len(self._parts) - 1:
                         to_visit.append((path, {part + 1}))
                     elif _exists(path):

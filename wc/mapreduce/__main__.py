@@ -15,6 +15,7 @@ from pathlib import Path
 from tempfile import gettempdir
 from typing import Any
 
+from wc.core.user_paths import absolute, patterns
 from wc.inputs import storage
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
@@ -52,10 +53,13 @@ def _parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--app", required=True, help="a Python file with map and reduce")
-    add("--input", action="append", required=True, help="a quoted glob; may be repeated")
-    add("--output", required=True, help="a new folder, or a URL such as s3://bucket/words")
-    add("--folder", type=Path,
+    add("--app", required=True, type=os.path.expanduser, help="a Python file with map and reduce")
+    inputs = parser.add_mutually_exclusive_group(required=True)
+    inputs.add_argument("--input", action="append", help="a quoted glob; may be repeated")
+    inputs.add_argument("--stdin", action="store_true", help="read a JSON list of globs from there")
+    add("--output", required=True, type=os.path.expanduser,
+        help="a new folder, or a URL such as s3://bucket/words")  # fmt: skip
+    add("--folder", type=absolute,
         help="folder for intermediate files (default: beside the output)")  # fmt: skip
     add("--arg", action="append", default=[], metavar="KEY=VALUE", help="an argument of the app")
     add("--reader", choices=READERS, default="", help="record type (default: the app's)")
@@ -69,7 +73,7 @@ def _parser() -> argparse.ArgumentParser:
         "(default: start one here)")  # fmt: skip
     add("--skip-bad-records", type=_positive, default=0, metavar="N",
         help="number of failing records that each map task may skip, and names")  # fmt: skip
-    add("--keep", type=Path, metavar="FOLDER",
+    add("--keep", type=lambda typed: Path(absolute(typed)), metavar="FOLDER",
         help="folder for readable copies of the intermediate files")  # fmt: skip
     add("--json", action="store_true", help="one JSON object on standard output")
     return parser
@@ -91,8 +95,11 @@ def _plan(options: argparse.Namespace) -> Job:
     except (SyntaxError, UnicodeDecodeError) as error:
         raise UsageError(f"--app {options.app}: {error}; save it as UTF-8") from None
     reader = load(options.app, source, arguments, options.reader).reader
-    patterns = [glob if storage.is_url(glob) else os.path.abspath(glob) for glob in options.input]
-    files = expand_all(patterns, "whitespace")
+    try:
+        globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
+    except ValueError as error:
+        raise UsageError(f"--input {error}") from None
+    files = expand_all(globs, "whitespace")
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
     size = sum(file.size for file in files)
@@ -104,7 +111,7 @@ def _plan(options: argparse.Namespace) -> Job:
     splits = {str(seq - 1): split for seq, split in manifest.splits(1, manifest.total)}
     output = Path(options.output).absolute()
     parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
-    folder = Path(parent).absolute() / f".{output.name}.{os.getpid()}"
+    folder = Path(parent).resolve() / f".{output.name}.{os.getpid()}"
     return Job(
         options.app, source, arguments, reader, splits, options.reduces, folder,
         options.skip_bad_records,

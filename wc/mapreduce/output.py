@@ -64,7 +64,7 @@ def require_possible(output: str) -> None:
         folder = Path(output).absolute().parent
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            TemporaryDirectory(dir=folder).cleanup()
+            TemporaryDirectory(dir=folder.resolve()).cleanup()
         except OSError as error:
             raise OSError(f"{name}: {printable(str(folder))}: {error.strerror}") from None
 

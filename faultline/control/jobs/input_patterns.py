@@ -1,4 +1,4 @@
-"""The globs of a job: make paths absolute, expand `{a,b}`, and join the globs into one text.
+"""The globs of a job, as its specification and messages have them.
 
 A specification has its globs in one string, a line each. Hosts of an earlier version, which know
 only one glob, then find no file instead of only some.
@@ -7,58 +7,66 @@ only one glob, then find no file instead of only some.
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterable
+from shlex import quote
 
+from faultline.control.formats import SHOWN_INPUTS
 from provision.exit_codes import UsageError
-from wc.core import links
+from provision.inventory.model import Inventory
+from wc.core.links import is_link, without_secrets
+from wc.core.user_paths import escape, is_literal, pattern, patterns, unescape
 
-#: The innermost `{a,b}`, as in shells; `[{]` is a literal brace.
-BRACES = re.compile(r"(?<!\[)\{([^{}]*,[^{}]*)\}")
-#: A sequence such as `{1..9}`, which shells expand and this module refuses.
-SEQUENCE = re.compile(r"(?<!\[)\{\w+\.\.\w+\}")
-#: Hosts get all globs in one argument, which Linux limits to 128 KiB.
-MOST_BYTES = 130_000
+#: Linux limits an argument to 128 KiB, and a host's whole command line may be one.
+ARGUMENT_BYTES = 130_000
 
 
-def joined(typed: Sequence[str]) -> str:
-    """Return the globs for a specification: absolute, because hosts have other working folders.
-
-    Raises UsageError.
-    """
-    patterns: list[str] = []
-    for text in typed:
-        if not text or "\n" in text:
-            raise UsageError(f"--input {text!r}: a glob is neither empty nor of several lines")
-        is_url = "://" in text
-        path = text if is_url else os.path.abspath(os.path.expanduser(text))
-        if (sequence := SEQUENCE.search(path)) and not os.path.exists(path):
-            raise UsageError(f"--input {text!r}: instead of {sequence[0]} write [0-9], or {{a,b}}")
-        patterns += [path] if os.path.exists(path) else _alternatives(path)
-    globs = "\n".join(dict.fromkeys(patterns))
-    if len(os.fsencode(globs)) > MOST_BYTES:
-        raise UsageError(
-            f"--input: the names of {len(patterns):,} inputs take more than {MOST_BYTES:,} bytes;"
-            " name them by a pattern: --input '/path/*.txt'"
-        )
-    return globs
+def joined(typed: Iterable[str]) -> str:
+    """Return the globs of `--input` for a specification. Raises UsageError."""
+    try:
+        return "\n".join(patterns(typed))
+    except ValueError as error:
+        raise UsageError(f"--input {error}") from None
 
 
-def without_secrets(patterns: str) -> str:
-    """Return the globs of a specification without the queries of links, which may be signatures."""
-    return links.without_secrets(patterns)
+def of_inventory(inventory: Inventory) -> list[str]:
+    """Return the globs of `[job] input`, which starts from its folder. Raises UsageError."""
+    try:
+        return patterns([inventory.job.input], str(inventory.path.parent))
+    except ValueError as error:
+        raise UsageError(f"{inventory.path}: [job] input = {error}") from None
 
 
-def format_globs(patterns: str) -> str:
-    """Return the globs of a specification for a message, separated by spaces."""
-    return without_secrets(patterns).replace("\n", " ")
+def of_folder(folder: str) -> list[str]:
+    """Return the glob of the files in a folder."""
+    return [f"{escape(folder)}/*"]
 
 
-def _alternatives(pattern: str) -> Iterator[str]:
-    """Yield the globs that a glob stands for: xa and xb for `x{a,b}`."""
-    match = BRACES.search(pattern)
-    if not match:
-        yield pattern
-        return
-    for word in match[1].split(","):
-        yield from _alternatives(pattern[: match.start()] + word + pattern[match.end() :])
+def is_same(first: str, second: str) -> bool:
+    """Return True if two inputs name the same files in the same way. Their texts may differ: a
+    file's name is escaped only while the file exists, and never by an earlier version."""
+
+    def names(globs: str) -> list[str]:
+        lines = map(pattern, globs.split("\n"))
+        return [unescape(line) if is_literal(line) else line for line in lines]
+
+    return first == second or names(first) == names(second)
+
+
+def among(globs: str, paths: Container[str]) -> str:
+    """Return the globs, of which each that is the name of one of ``paths`` matches no other."""
+    return "\n".join(
+        escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
+        for line in globs.split("\n")
+    )
+
+
+def fits_argument(globs: str) -> bool:
+    """Return True if a host can get the globs in its command line, through two shells."""
+    return len(os.fsencode(quote(quote(globs)))) <= ARGUMENT_BYTES
+
+
+def format_globs(globs: str) -> str:
+    """Return the first globs of a specification for a message, separated by spaces."""
+    lines = without_secrets(globs).split("\n")
+    more = [f"and {len(lines) - SHOWN_INPUTS:,} more"] if len(lines) > SHOWN_INPUTS else []
+    return " ".join([*lines[:SHOWN_INPUTS], *more])

@@ -11,9 +11,10 @@ from typing import Any
 
 from faultline.control.cluster import Cluster, HostError
 from faultline.control.deal_files import Row
-from faultline.control.jobs.input_patterns import without_secrets
+from faultline.control.jobs.input_patterns import fits_argument
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from wc.core.links import without_secrets
 
 #: Timeout of a plan in seconds; a million files take one minute on a busy machine.
 PLAN_SECONDS = 3600.0
@@ -40,8 +41,9 @@ def plan(
     takes long. Raises HostError.
     """
     origins = cluster.inventory.origins
-    # Every user of a host sees command lines.
-    stdin = json.dumps(pattern) if without_secrets(pattern) != pattern else None
+    # Every user of a host sees command lines. A host of an earlier version reads only these.
+    is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
+    stdin = None if is_argument else json.dumps(pattern)
     words = ["plan", "--input", "-" if stdin else pattern, "--tokenizer", tokenizer]
     words += ["--errors", errors] if errors != "strict" else []
     words += ["--none-ok"] if none_ok or not shared else []

@@ -11,19 +11,20 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from shlex import quote
 from typing import Any
 
 from faultline.control.cluster import Answer, Cluster
 from faultline.control.deal_files import SIZE, Row, assign_files, files_per_split
-from faultline.control.formats import plural
+from faultline.control.formats import format_inputs, plural
+from faultline.control.jobs import input_patterns
 from faultline.control.jobs.finding import all_origins, require
-from faultline.control.jobs.input_patterns import format_globs, without_secrets
+from faultline.control.jobs.input_patterns import format_globs
 from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.plan_files import plan
 from faultline.control.jobs.specifying import Request
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from wc.core.links import without_secrets
 from wc.jobs.spec import JobSpec
 
 #: Number of a row's first items that tell a file's versions apart: path, size, mtime, compression.
@@ -55,7 +56,10 @@ def retract(cluster: Cluster, name: str, pattern: str) -> tuple[JobSpec, Revisio
     """Retract the counts of the files that match. Raises JobError, HostError."""
     spec = require(cluster, name)
     _require_revisable(spec)
-    counted = _files(cluster, spec, "--input", without_secrets(pattern))
+    counted = _files(cluster, spec, pattern)
+    paths = {row[0] for answer in counted.values() for row in answer["files"]}
+    if (exact := input_patterns.among(pattern, paths)) != pattern:  # as for a deleted `a[1].txt`
+        counted = _files(cluster, spec, exact)
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
     if not any(retracted.values()):
         raise JobError(f"job {spec.name} counts no file that matches {format_globs(pattern)}")
@@ -69,7 +73,7 @@ def update(cluster: Cluster, request: Request) -> tuple[JobSpec, Revision]:
     """
     spec = require(cluster, request.name)
     _require_revisable(spec)
-    if request.input and request.input != spec.input:
+    if request.input and not input_patterns.is_same(request.input, spec.input):
         raise JobError(
             f"job {spec.name} counts {format_globs(spec.input)}, not "
             f"{format_globs(request.input)}; leave --input out to update it"
@@ -109,7 +113,13 @@ def _compare(
         )
     on_disk = plan(cluster, spec.input, spec.tokenizer, spec.shared, spec.errors, none_ok=True)
     on_disk = _belonging(spec, counted, on_disk)
-    owner = {row[0]: (o, row) for o, answer in counted.items() for row in answer["files"]}
+    # With shared files, the only listing has the files of all origins.
+    shared = spec.shared
+    owner = {
+        row[0] if shared else (origin, row[0]): (origin, row)
+        for origin, answer in counted.items()
+        for row in answer["files"]
+    }
     # A host of an earlier version does not look for replaced files.
     replaced = {(o, path) for o, answer in counted.items() for path in answer.get("replaced", ())}
     retracted: dict[str, list[str]] = {origin: [] for origin in counted}
@@ -119,10 +129,9 @@ def _compare(
     changed = maybe_changed = 0
     for origin, rows in on_disk.items():
         for row in rows:
-            # With shared files, the only listing has the files of all origins.
-            holder, before = _counted_as(counted, owner, row[0], origin, shared=spec.shared)
+            holder, before = owner.get(row[0] if shared else (origin, row[0]), (origin, None))
             if before is None:
-                (new_shared if spec.shared else added[origin]).append(row)
+                (new_shared if shared else added[origin]).append(row)
                 continue
             present.add((holder, row[0]))
             is_changed = before[:VERSION] != row[:VERSION]
@@ -165,21 +174,6 @@ def _belonging(
     }
 
 
-def _counted_as(
-    counted: dict[str, Answer],
-    owner: dict[str, tuple[str, Row]],
-    path: str,
-    origin: str,
-    *,
-    shared: bool,
-) -> tuple[str, Row | None]:
-    """Return the origin that counts a path, and the row in its manifest; None if there is none."""
-    if shared:
-        return owner.get(path, (origin, None))
-    own_rows = {row[0]: row for row in counted[origin]["files"]} if origin in counted else {}
-    return origin, own_rows.get(path)
-
-
 def _deal(rows: list[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
     return assign_files(sorted(rows, key=lambda row: (-row[SIZE], row[0])), origins)
 
@@ -188,10 +182,15 @@ def _sum(lists: dict[str, list[Any]]) -> int:
     return sum(map(len, lists.values()))
 
 
-def _files(cluster: Cluster, spec: JobSpec, *words: str) -> dict[str, Answer]:
+def _files(cluster: Cluster, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
+    """Return each origin's counted files: all, or those that match. Raises HostError."""
+    globs = without_secrets(globs)
+    stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)
+    # A host of an earlier version refuses --stdin; it would take `--input -` for a glob.
+    words = ["--stdin"] if stdin else ["--input", globs] if globs else []
     return results_or_raise(
         cluster.on_all(
-            lambda host: cluster.ask(host, "files", "--job", spec.name, *words),
+            lambda host: cluster.ask(host, "files", "--job", spec.name, *words, stdin=stdin),
             all_origins(cluster, spec),
         )
     )
@@ -278,6 +277,5 @@ def _require_counts(cluster: Cluster, spec: JobSpec, retracts: dict[str, list[in
 
 def _recount_command(spec: JobSpec) -> str:
     """The command that counts a job's files anew."""
-    globs = without_secrets(spec.input).split("\n")
-    inputs = " ".join(f"--input {quote(glob)}" for glob in globs)
+    inputs = format_inputs(without_secrets(spec.input))
     return f"fab start-job --replace --name {spec.name} {inputs}"

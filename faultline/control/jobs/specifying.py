@@ -87,6 +87,7 @@ def require_same(request: Request, spec: JobSpec) -> None:
             ("errors", request.encoding_errors, spec.errors),
         )
         if existing != requested
+        and not (key == "input" and input_patterns.is_same(existing, requested))
     ]
     if request.workers not in (0, len(spec.workers)):
         differences.append(f"--workers {len(spec.workers) or 'all'}")

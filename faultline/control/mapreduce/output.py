@@ -27,7 +27,7 @@ def require_possible(output: Path) -> None:
     try:
         with acting_as_owner(output):
             output.parent.mkdir(parents=True, exist_ok=True)
-            TemporaryDirectory(dir=output.parent).cleanup()
+            TemporaryDirectory(dir=output.parent.resolve()).cleanup()
     except OSError as error:
         raise JobError(f"--output {output}: {output.parent}: {error.strerror}") from None
 

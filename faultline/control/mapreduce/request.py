@@ -14,6 +14,7 @@ from provision.connect.factory import abilities
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Listed, Typed, count, duration, listed, one_of
+from wc.core.user_paths import absolute
 from wc.jobs.spec import NAME
 from wc.jobs.tasks import Tasks
 
@@ -72,9 +73,9 @@ def request(
     job_name = name or job_names.automatic("map-reduce")
     require_good_name(job_name)
     if not NAME.fullmatch(f"{job_name}-map"):
-        raise UsageError(f"--name {name}: use at most 60 letters; its map tasks are job NAME-map")
+        raise UsageError(f"--name {name}: at most 60 characters; its map tasks are job NAME-map")
     if has_output_here(inventory, output):
-        output = os.path.abspath(os.path.expanduser(output))
+        output = absolute(output)
     elif "://" not in output and not os.path.isabs(output):
         raise UsageError(f"--output {output}: give an absolute path, that all hosts share")
     tasks = Tasks(
@@ -97,7 +98,7 @@ def request(
 def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:
     """Return the folder for intermediate files, which all workers can write. Raises UsageError."""
     if typed:
-        return f"{os.path.abspath(typed)}/.{name}"
+        return f"{absolute(typed)}/.{name}"
     if abilities(inventory).is_local:
         return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
     if "://" in output:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from faultline.control.cluster import Cluster
+from faultline.control.jobs.input_patterns import fits_argument
 from provision.build.cache import DATA, PACKAGES
 from provision.exit_codes import Interrupted, UsageError
 from provision.inventory.model import Inventory
@@ -50,6 +51,10 @@ def app_file(typed: str) -> str:
 def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Output]:
     """Run `python -m wc.mapreduce`: the processes of engines import their main module again."""
     words = [] if listener.is_person else ["--json"]
+    stdin = None  # an app's debugger keeps the terminal
+    if not fits_argument("\n".join(options["input"])):
+        stdin, options = json.dumps(options["input"]), {**options, "input": None}
+        words.append("--stdin")
     for name, value in options.items():
         for item in value if isinstance(value, list) else [value]:
             words += [] if item is None else [f"--{name.replace('_', '-')}={item}"]
@@ -57,6 +62,7 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     paths = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(PACKAGES))))
     done = subprocess.run(
         [sys.executable, "-m", "wc.mapreduce", *words],
+        input=stdin,
         env={**os.environ, "PYTHONPATH": paths},
         stdout=None if listener.is_person else subprocess.PIPE,
         stderr=None if listener.out else subprocess.PIPE,

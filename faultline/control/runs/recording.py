@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any
 
 from faultline.control.cluster import Cluster, HostError
 from faultline.control.jobs import job_progress, job_results
-from faultline.control.jobs.input_patterns import without_secrets
 from faultline.control.runs import recorded
 from faultline.control.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
 from faultline.control.runs.recorded import RunData
@@ -28,6 +27,7 @@ from provision.build.cache import version
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.result import Listener
+from wc.core.links import without_secrets
 
 if TYPE_CHECKING:  # slow to import
     from wc.jobs.spec import JobSpec

@@ -12,6 +12,7 @@ from faultline.control.jobs.specifying import Request
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Typed, count, duration, number, one_of
+from wc.core.user_paths import FILE, absolute
 from wc.jobs.schedule import Schedule
 from wc.jobs.stream import POLICIES, Stream
 
@@ -23,7 +24,7 @@ DURATION = duration(0.1, 7 * 86400)
 LOOP_SECONDS = 600.0
 WINDOW = duration(0.1)
 POLICY = one_of(*POLICIES)
-#: Inputs and bytes in flight, over all hosts.
+#: Inputs in flight, over all hosts.
 IN_FLIGHT = count(1)
 DEFAULT_IN_FLIGHT, DEFAULT_BYTES = 5000, 256 << 20
 #: Maximum inputs of a stream: hosts keep some bytes of each.
@@ -53,10 +54,8 @@ def stream_options(
             )
         if policy == "shed":
             raise UsageError("--policy shed: not with --watch, whose files all count")
-        if not os.path.isabs(watch):
-            raise UsageError(
-                f"--watch {watch}: give an absolute path, hosts have their own folders"
-            )
+        if "://" in (watch := os.fspath(watch).removeprefix(FILE)):
+            raise UsageError(f"--watch {watch}: allowed is a folder of the hosts, not a store")
         rate = "1"  # not used
     if (rate is None) == (ramp is None):
         raise UsageError(
@@ -71,7 +70,7 @@ def stream_options(
         first, last = (RATE.option("--ramp", part) for part in parts[:2])
         seconds = DURATION.option("--ramp", parts[2])
     else:
-        first = RATE.option("--rate", rate)
+        first = RATE.or_word("max", 1.0).option("--rate", rate)
     if seed is not None and not poisson:
         raise UsageError("--seed: it is for --poisson, else nothing is left to chance")
     length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
@@ -97,7 +96,7 @@ def stream_options(
         most_inputs=IN_FLIGHT.optional("--in-flight", in_flight, DEFAULT_IN_FLIGHT),
         most_bytes=DEFAULT_BYTES,
         window=WINDOW.optional("--window", window, 0.0),
-        watch=os.path.normpath(watch) if watch else "",
+        watch=absolute(os.fspath(watch)) if watch else "",
     )
 
 

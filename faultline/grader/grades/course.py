@@ -35,7 +35,7 @@ def grade_folder(
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
         submissions = find(typed, Path(scratch), place)
-        data = Data(settings.data or _make_data(Path(scratch, "data")))
+        data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
         store = Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)

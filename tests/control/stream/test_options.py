@@ -45,7 +45,8 @@ def test_the_same_chance_again() -> None:
         ({"rate": "100000", "duration": "1h"}, "360,000,000 files at most"),
         ({"watch": "/new", "loop": True}, "--watch: files are sent when they come"),
         ({"watch": "/new", "policy": "shed"}, "--policy shed: not with --watch"),
-        ({"watch": "new"}, "--watch new: give an absolute path"),
+        ({"watch": "s3://new"}, "--watch s3://new: allowed is a folder"),
+        ({"rate": "fast"}, "allowed is max, or a number from 0.001 to 1000000"),
     ],
 )
 def test_what_is_refused(typed: dict[str, Any], reason: str) -> None:

@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from traceback import format_exception
 
 import fsspec
@@ -131,6 +132,22 @@ def test_a_glob() -> None:
     ]  # fmt: skip
     with pytest.raises(InputError, match=r"d\.txt is a zip archive"):
         expand("memory://in/*.txt", "whitespace")
+
+
+@pytest.mark.parametrize("scheme", ["", "file://", "memory://"])
+def test_a_glob_means_the_same_in_every_scheme(tmp_path: Path, scheme: str) -> None:
+    for name in ("a1", "a[1]", ".hidden", ".old/a1", "lab[2]/b", "lab2/c"):
+        with fsspec.open(f"{scheme}{tmp_path}/{name}", "w") as file:
+            file.write("x")
+    for pattern, names in {
+        "**/*": ["a1", "a[1]", "lab2/c", "lab[2]/b"],
+        ".*/*": [".old/a1"],
+        "a[1]": ["a[1]"],
+        "a[[]1]": ["a[1]"],
+        "lab[[]2]/*": ["lab[2]/b"],
+    }.items():
+        files = expand(f"{scheme}{tmp_path}/{pattern}", "whitespace")
+        assert [file.path for file in files] == [f"{scheme}{tmp_path}/{name}" for name in names]
 
 
 def test_what_cannot_be_opened() -> None:

@@ -146,6 +146,15 @@ def test_every_line_end(tmp_path: Path, reader: str, end: str) -> None:
     assert lines(tmp_path / "out") == [b"a\t0\n", b"b a\t0\n"]
 
 
+def test_paths_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (home := tmp_path / "lab[2]").mkdir()
+    monkeypatch.setenv("HOME", str(home))
+    for name in "abc":
+        (home / name).write_text(name)
+    run("wordcount", "~/{a,b}", Path("~/out"))
+    assert lines(home / "out") == [b"a\t1\n", b"b\t1\n"]
+
+
 def test_a_compressed_file_is_one_chunk(tmp_path: Path) -> None:
     (tmp_path / "text").write_bytes(gzip.compress("\ufeffa b\na\n".encode()))
     run("wordcount", tmp_path / "text", tmp_path / "out", "--reader", "chunk")
