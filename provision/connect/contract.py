@@ -127,6 +127,13 @@ class Connector(ABC):
         """
         raise ConnectionFailed(f"{self.host.name} is another machine: use ssh")
 
+    def command_line(self, words: list[str]) -> list[str]:
+        """Return the command of this machine that runs a program on the host, as root.
+
+        Raises ConnectionFailed.
+        """
+        return [*self.enter(), "env", "-i", f"HOME={Path.home()}", f"PATH={PATH}", *words]
+
     def end(self) -> None:
         """Close the connection for good: later calls raise ConnectionFailed."""
         self._ended = True
@@ -155,6 +162,10 @@ class Connector(ABC):
         if check and result.exit_code != 0:
             raise CommandFailed(self.host.name, result)
         return result
+
+    def run_bytes(self, command: str, stdin: str | bytes | None = None) -> RawResult:
+        """Run a shell command as root without a time limit; return its output undecoded."""
+        return self._raw(command, None, stdin, None, False)
 
     def stream(self, command: str, *, user: str | None = None) -> Generator[str, None, None]:
         """Yield lines of standard output and standard error as they come.

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
+
 from provision.connect.contract import Connector
 from provision.connect.loopback import LoopbackConnector
-from provision.connect.netns import NetnsConnector
+from provision.connect.netns import JoiningConnector, NetnsConnector
 from provision.inventory.model import Host, Inventory
 
 
@@ -27,3 +29,10 @@ def connect(inventory: Inventory, host: Host) -> Connector:
     from provision.connect.ssh import SshConnector  # noqa: PLC0415
 
     return SshConnector(host, inventory.cluster.known_hosts)
+
+
+def connect_from_outside(inventory: Inventory, host: Host) -> Connector:
+    """Return a host's connector for a program that must not enter the user's own namespaces."""
+    if abilities(inventory).has_namespace and os.geteuid() != 0:
+        return JoiningConnector(host, inventory.namespace(host))
+    return connect(inventory, host)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import os
+import sys
 from pathlib import Path
 
 from provision import own_namespaces
@@ -18,6 +19,12 @@ from provision.output import sudo_command
 
 NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
+#: Runs its arguments in the user's own namespaces.
+JOIN = (
+    f"import os, sys; sys.path.insert(0, {str(Path(__file__).parents[2])!r});"
+    " from provision import own_namespaces; own_namespaces.enter();"
+    " os.execvp(sys.argv[1], sys.argv[1:])"
+)
 
 
 def enter(namespace: Path) -> None:
@@ -49,3 +56,18 @@ class NetnsConnector(LoopbackConnector):
                 f" provision`{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"
             )
         return ["nsenter", f"--net={self.network}", "--"]
+
+
+class JoiningConnector(LoopbackConnector):
+    """Reaches an ordinary user's host from outside the user's namespaces: commands join them."""
+
+    has_firewall = has_namespace = True
+
+    def __init__(self, host: Host, namespace: str) -> None:
+        super().__init__(host)
+        self._namespace = NAMESPACES / namespace
+
+    def enter(self) -> list[str]:
+        data = f"XDG_DATA_HOME={os.path.abspath(own_namespaces.folder().parents[1])}"
+        join = ["env", data, sys.executable, "-ISc", JOIN]
+        return [*join, "nsenter", f"--net={self._namespace}", "--"]

@@ -84,6 +84,7 @@ GUARD = (
     " cat >/dev/null; kill -0 $$ && kill -KILL 0);"
     ' sh -c "$script" <&4 3<&- 4<&-; code=$?; echo $mark $code >&2; exit $code'
 )
+GUARDED = ["setsid", "-w", "bash", "-c", GUARD]
 
 
 class SshConnector(Connector):
@@ -106,8 +107,7 @@ class SshConnector(Connector):
         target = self._target()
         return f"{self.host.name} ({target.user}@{target.address} port {target.port})"
 
-    def _command(self) -> list[str]:
-        """Return the command that runs GUARD on the host, through the open connection."""
+    def command_line(self, words: list[str]) -> list[str]:
         with self._opening:
             connection = self._connection
             if connection is None:
@@ -126,7 +126,7 @@ class SshConnector(Connector):
                         " Alpine, use one such as Debian"
                     )
         self._require_not_ended()
-        command = f"setsid -w bash -c {shlex.quote(GUARD)}"
+        command = shlex.join(words)
         if self._target().user != "root":
             command = f"sudo -n -- {command}"
         return [*connection.through, command]
@@ -181,7 +181,7 @@ class SshConnector(Connector):
     ) -> RawResult | None:
         mark = secrets.token_hex(16)
         frame = _frame(mark, script, stdin or b"", timeout)
-        with _fed(self._command(), frame) as process:
+        with _fed(self.command_line(GUARDED), frame) as process:
             try:
                 output, errors = process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
@@ -195,7 +195,7 @@ class SshConnector(Connector):
     def _follow(self, script: str) -> Iterator[str | int]:
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", b"", None)
-        with _fed(self._command(), frame) as process:
+        with _fed(self.command_line(GUARDED), frame) as process:
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             before: list[str] | None = []
