@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import cached_property
+from typing import TYPE_CHECKING
 
 from faultline import command_process, host_network
 from faultline.core_cluster import CoreCluster
@@ -18,6 +19,9 @@ from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
+
+if TYPE_CHECKING:
+    from faultline.connection import Connection
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -39,6 +43,12 @@ class Cluster(CoreCluster, StudyCommands):
     def addresses(self) -> dict[str, str]:
         """The hosts' addresses by name: {"h1": "198.18.0.1", ...}."""
         return {host.name: host.address for host in self._inventory.hosts}
+
+    def connection(self, host: str) -> Connection:
+        """Return a host's `fabric.Connection`. Raises Error if the inventory has no such host."""
+        from faultline.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
+
+        return Connection(self._inventory, host)
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:

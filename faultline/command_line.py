@@ -44,7 +44,7 @@ def task_of(command: Command) -> Task[Any]:
     defaults |= {name: False if name == "json" else None for name in common}
 
     def run(_: object, **typed: Any) -> None:
-        values = _values(typed)
+        values = _given(typed)
         printer, path = Printer(as_json=values.pop("json", False)), values.pop("inventory", None)
 
         def operation(listener: Listener) -> AnyResult:
@@ -78,7 +78,7 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
             raise ParseError(f"No idea what {words[-1]!r} is!", result[0])
     except ParseError as error:
         raise UsageError(explain(error, list(words), commands)) from None
-    return command, _values(result[0].as_kwargs)
+    return command, _given(unmarked(result[0].as_kwargs))
 
 
 def marked(typed: list[str], contexts: Iterable[ParserContext]) -> list[str]:
@@ -119,14 +119,14 @@ def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
     return [*options, *[f"--command={VALUE}{line}"] * bool(program)]
 
 
-def _values(typed: Options) -> Options:
-    """Return the options that are set, without marks."""
-    return {
-        name: _unmarked(value) for name, value in typed.items() if value not in (None, False, [])
-    }
+def _given(typed: Options) -> Options:
+    return {name: value for name, value in typed.items() if value not in (None, False, [])}
 
 
-def _unmarked(value: Any) -> Any:
+def unmarked(value: Any) -> Any:
+    """Return a value, a list of values, or options, without the marks of `marked`."""
+    if isinstance(value, dict):
+        return {name: unmarked(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [_unmarked(item) for item in value]
+        return [unmarked(item) for item in value]
     return value.removeprefix(VALUE) if isinstance(value, str) else value

@@ -12,15 +12,20 @@ import sys
 import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import groupby
 
-from fabric import Config, Executor, main  # type: ignore[import-untyped]
+from fabric import Config, main  # type: ignore[import-untyped]
 from invoke.collection import Collection
 from invoke.exceptions import Exit, ParseError
+from invoke.executor import Executor
+from invoke.parser.argument import Argument
 from invoke.parser.context import ParserContext
 from invoke.parser.parser import Parser
+from invoke.tasks import Task
+from invoke.util import helpline
 
 from faultline.api import COMMANDS, GROUPS
-from faultline.command_line import marked, task_of
+from faultline.command_line import marked, task_of, unmarked
 from faultline.core_cluster import commands_of
 from faultline.tasks.options import flag, kind_of
 from faultline.usage_errors import explain
@@ -48,9 +53,31 @@ class Program(main.Fab):  # type: ignore[misc]
             super().parse_core_args()
 
     def parse_tasks(self) -> None:
-        # After a command, only `--help` is not the command's own option.
+        with self._usage_errors():
+            self._add_own_tasks()
+            if {"help", "--help", *COMMANDS}.isdisjoint(self.core.unparsed):
+                super().parse_tasks()
+            else:
+                self._parse_commands()
+        if "--json" in self.argv and len(self.tasks) > 1:
+            names = " and ".join(str(task.name) for task in self.tasks)
+            raise Exit(code=_refuse(f"--json is for one command, not {names}", as_json=True))
+
+    def _add_own_tasks(self) -> None:
+        """Add the user's tasks: Fabric overlooks them in a fabfile that has a `namespace`."""
+        fabfile = sys.modules.get(self.args.collection.value or "fabfile")
+        for own in getattr(fabfile, "__dict__", {}).values():
+            if isinstance(own, Task):
+                name = self.collection.transform(own.name)
+                if name in COMMANDS and own is not self.collection[name]:
+                    raise ParseError(f"{name} is a command of faultline: rename your task")
+                self.collection.add_task(own)
+
+    def _parse_commands(self) -> None:
+        """After one of our commands, only --help and -H are Fabric's options."""
         help = next(argument for argument in self.core_args() if argument.name == "help")
-        self.parser = Parser(self.collection.to_contexts(), ParserContext(args=[help]))
+        fabrics = ParserContext(args=[help, Argument("H")])
+        self.parser = Parser(self.collection.to_contexts(), fabrics)
         typed = self.argv[1:]
         end = typed.index("--") if "--" in typed else len(typed)
         words = marked(typed[end - len(self.core.unparsed) :], self.parser.contexts.values())
@@ -60,17 +87,27 @@ class Program(main.Fab):  # type: ignore[misc]
         elif words[:1] == ["help"]:
             self.args.help.set_value(words[1] if words[1:] else True, cast=False)
             words = []
-        with self._usage_errors():
-            self.tasks = self.parser.parse_argv(words)
-            self.core.remainder = self.tasks.remainder
-            if asked := self.tasks.pop(0).args["help"].value:
-                self.args.help.set_value(asked, cast=False)
-            for task in self.tasks:
-                if task.name in COMMANDS:
-                    self._pass_on_hosts(task)
-        if "--json" in self.argv and len(self.tasks) > 1:
-            names = " and ".join(str(task.name) for task in self.tasks)
-            raise Exit(code=_refuse(f"--json is for one command, not {names}", as_json=True))
+        self.tasks = self.parser.parse_argv(words)
+        self.core.remainder, later = self.tasks.remainder, self.tasks.pop(0).args
+        for name in ("help", "H"):
+            self.args[name].set_value(later[name].value or self.args[name].value, cast=False)
+        for task in self.tasks:
+            if task.name in COMMANDS:
+                self._pass_on_hosts(task)
+
+    def execute(self) -> None:
+        """Run each of our commands once, and the user's tasks on each of their hosts."""
+        calls = [(str(task.name), unmarked(task.as_kwargs)) for task in self.tasks]
+        groups = [(ours, [*of]) for ours, of in groupby(calls, lambda call: call[0] in COMMANDS)]
+        if self.core.remainder and any(ours for ours, _ in groups):
+            raise Exit(code=_refuse("--: no command takes words after it", as_json=False))
+        for ours, group in groups or [(False, [])]:
+            if ours:
+                Executor(self.collection, self.config, self.core).execute(*group)
+            else:
+                from faultline import connection  # noqa: PLC0415 - our commands do not need it
+
+                connection.Executor(self.collection, self.config, self.core).execute(*group)
 
     def _pass_on_hosts(self, task: ParserContext) -> None:
         """Give the hosts of Fabric's -H to a command of ours. Raises ParseError if it takes none,
@@ -130,6 +167,10 @@ class Program(main.Fab):  # type: ignore[misc]
             for command in commands_of(group):
                 summary, *_ = command.doc.splitlines()
                 print(f"  {command.name:<16}{with_program_name(summary)}")
+        if own := sorted(set(self.collection.task_names) - set(COMMANDS)):
+            print("Your own tasks:")
+            for name in own:
+                print(f"  {name:<15} {helpline(self.collection[name]) or ''}".rstrip())
 
     @contextmanager
     def _usage_errors(self) -> Iterator[None]:
@@ -178,5 +219,5 @@ def run() -> None:
     name = "faultline" if is_installed else "fab"
     _prepare()
     output.Program.called(name, COMMANDS)
-    program = Program(name=name, binary=name, executor_class=Executor, config_class=Config)
+    program = Program(name=name, binary=name, config_class=Config)
     program.run([name, "--search-root", str(DATA), *sys.argv[1:]])
