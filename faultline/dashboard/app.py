@@ -27,8 +27,10 @@ from faultline.dashboard import metrics
 from faultline.dashboard.access import refusal
 from faultline.dashboard.collector import SECONDS, Collector
 from faultline.faults.names import BREAKS, ENDS
+from faultline.tasks.options import flag
 from provision.build.cache import PACKAGES
 from provision.exit_codes import UsageError
+from provision.inventory.units import listed
 from provision.output import Program
 
 _START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
@@ -155,15 +157,18 @@ class Dashboard:
 
 
 def allowed(words: list[str]) -> list[str]:
-    """Return the words of one command that buttons may run.
+    """Return the words of one command that buttons may run, each value bound to its option.
 
     Raises UsageError for any other command, a second one, and options that it does not declare.
     """
     if not words or words[0] not in COMMANDS:
         raise UsageError(f"allowed are {', '.join(COMMANDS)}")
     command, options = parse(words, CoreCluster.commands())
-    command.checked(options)  # which knows neither --inventory nor --json
-    return words
+    return [command.name] + [
+        flag(command.parameters[name]) + ("" if value is True else f"={item}")
+        for name, value in command.checked(options).items()  # refuses --inventory and --json
+        for item in listed(value, None)
+    ]
 
 
 @cache

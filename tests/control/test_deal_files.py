@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import product
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -81,4 +82,4 @@ def test_only_many_files_share_splits() -> None:
 def test_files_share_a_map_task_unless_each_has_to_be_one(
     tasks: dict[str, Any], files: int, expected: int
 ) -> None:
-    assert files_per_split(rows([1] * files), tasks) == expected
+    assert files_per_split(rows([1] * files), Mock(**tasks)) == expected

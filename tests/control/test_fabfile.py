@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -41,17 +42,18 @@ def test_a_command_takes_the_options_of_its_task(
 
 
 def test_types_of_the_python_api(tmp_path: Path) -> None:
-    # Given a program with one right call, and one with a misspelt option
+    # Given a program with right calls, one with a misspelt option, and six with a misspelt key
+    six = ("provision", "start_job", "slow_worker", "partition", "heal", "read_repair")
     program = tmp_path / "program.py"
     program.write_text(
         "import faultline\n"
         "with faultline.Cluster().slow_worker(cpu=50, host='h1', for_='2m') as fault:\n"
-        "    fault['faults']\n"
+        "    fault['faults'], faultline.Cluster().status()['hosts']['h1']['address']\n"
         "faultline.Cluster().slow_worker(hots='h1')\n"
+        + "".join(f"faultline.Cluster().{name}()['hots']\n" for name in six)
     )
     # Expect the type checker to find the latter, and nothing else
     options = ("--config-file", str(CHECKOUT / "pyproject.toml"), "--follow-imports=silent")
     found, errors, _ = mypy.run([*options, str(program)])
     assert errors == ""
-    assert found.count("error:") == 1, found
-    assert 'program.py:4: error: Unexpected keyword argument "hots"' in found
+    assert re.findall(r"program.py:(\d+): error", found) == [*map(str, range(4, 11))], found

@@ -1,7 +1,8 @@
-"""A list in Python counts whole, or is refused before anything runs."""
+"""A value in Python means what it says, or is refused before anything runs."""
 
 from __future__ import annotations
 
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -9,32 +10,42 @@ import pytest
 
 import faultline
 from faultline.api import COMMANDS
+from tests.netns import unique_name
 
 
 @pytest.mark.parametrize(
-    ("command", "options", "words"),
+    ("command", "option", "value", "plain"),
     [
-        ("destroy", {"limit": ["h2", "h3"]}, ["--limit=h2,h3"]),
-        ("partition", {"isolate": ("h2", "h3"), "port": [1, 2]}, ["--isolate=h2,h3", "--port=1,2"]),
-        ("partition", {"groups": ["h1", "h2,h3"]}, ["--groups=h1|h2,h3"]),
-        ("count", {"words": ["the", "of"], "word": []}, ["--words=the of"]),
-        ("kill", {"host": ["h2"]}, ["--host=h2"]),
-        ("start-job", {"input": [Path("a,b"), "c"]}, ["--input=a,b", "--input=c"]),
+        ("destroy", "limit", {"h3", "h2"}, ["h2", "h3"]),
+        ("top", "job", ["a"], "a"),
+        ("top", "limit", 0, 0),
+        ("delete-job", "older_than", timedelta(days=1), 86400),
+        ("map-reduce", "arg", {"pattern": "a=b"}, ["pattern=a=b"]),
+        ("map-reduce", "output", Path("~/out"), str(Path.home() / "out")),
+        ("start-job", "input", iter([Path("a,b"), "c"]), ["a,b", "c"]),
     ],
 )
-def test_every_item_counts(command: str, options: dict[str, Any], words: list[str]) -> None:
-    assert list(COMMANDS[command].words(**options)) == [command, *words]
+def test_every_item_counts(command: str, option: str, value: Any, plain: Any) -> None:
+    assert COMMANDS[command].checked({option: value}) == {option: plain}
 
 
-def test_a_list_that_would_mean_something_else_is_refused(tmp_path: Path) -> None:
-    cluster = faultline.Cluster(tmp_path / "none.toml")
-    with pytest.raises(faultline.Error, match="limit is an empty list"):
-        cluster.destroy(limit=[], yes=True)
-    with pytest.raises(faultline.Error, match="isolate is an empty list"):
-        cluster.partition(isolate=iter(()))
-    with pytest.raises(faultline.Error, match="input is an empty list"):
-        cluster.start_job(input=[])
-    with pytest.raises(faultline.Error, match="host takes one value, not 2"):
-        cluster.kill(host=["h1", "h2"])
-    with pytest.raises(faultline.Error, match="--limit is given twice"):
-        cluster.run("destroy", "--limit", "h1", "--limit", "h2")
+@pytest.mark.parametrize(
+    ("command", "options", "reason"),
+    [
+        ("destroy", {"limit": [], "yes": True}, "limit is an empty list"),
+        ("destroy", {"yes": "no"}, "yes is True or False, not 'no'"),
+        ("destroy", {}, "add yes=True"),
+        ("partition", {"isolate": iter(())}, "isolate is an empty list"),
+        ("start_job", {"input": []}, "input is an empty list"),
+        ("top", {"job": ["a", "b"]}, "job takes one value, not 2"),
+        ("top", {"limit": timedelta(1)}, "limit cannot take"),
+        ("top", {"limt": 1}, "limt: no such option: there are job, limit"),
+    ],
+)
+def test_a_value_that_would_mean_something_else_is_refused(
+    command: str, options: dict[str, Any], reason: str, tmp_path: Path
+) -> None:
+    inventory = tmp_path / "inventory.toml"
+    inventory.write_text(f'[cluster]\nname = "{unique_name()}"\nconnection = "loopback"\n')
+    with pytest.raises(faultline.Error, match=reason):
+        getattr(faultline.Cluster(inventory), command)(**options)

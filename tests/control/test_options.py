@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from faultline.control.commands.jobs import job_request
 
 from faultline.control import options
+from faultline.control.jobs.options import job_request
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory, load
 
@@ -24,20 +24,6 @@ connection = "netns"
 name = "h1"
 address = "198.18.0.1"
 """
-NOTHING: dict[str, Any] = {
-    "inputs": ["/x/*.txt"],
-    "name": None,
-    "tokenizer": None,
-    "encoding_errors": None,
-    "split_size": None,
-    "local": False,
-    "no_speculation": False,
-    "write_quorum": None,
-    "workers": None,
-    "publish": None,
-    "commit": None,
-    "update": False,
-}
 
 
 def inventory(folder: Path, job: str, redis: str = "") -> Inventory:
@@ -111,20 +97,20 @@ def test_words() -> None:
 def test_split_size_left_out_is_the_inventorys(
     written: str, value: int | str, tmp_path: Path
 ) -> None:
-    request = job_request(inventory(tmp_path, f"split_size = {written}"), **NOTHING)
+    request = job_request(inventory(tmp_path, f"split_size = {written}"), ["/x/*"])
     assert request.split_size == value
 
 
 def test_a_default_that_is_not_allowed_is_refused_as_well(tmp_path: Path) -> None:
     """Given an inventory that names a tokenizer there is not. Expect it to be found out here."""
     with pytest.raises(UsageError, match="--tokenizer 'unheard-of'"):
-        job_request(inventory(tmp_path, 'tokenizer = "unheard-of"'), **NOTHING)
+        job_request(inventory(tmp_path, 'tokenizer = "unheard-of"'), ["/x/*"])
 
 
 @pytest.mark.parametrize("typed", ["0", "2", "all", "1.0"])
 def test_a_quorum_is_a_number_of_replicas(typed: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=r"--write-quorum '.*': allowed is a whole number from 1 "):
-        job_request(inventory(tmp_path, ""), **NOTHING | {"write_quorum": typed})
+        job_request(inventory(tmp_path, ""), ["/x/*"], write_quorum=typed)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +126,7 @@ def test_a_variant_of_commit_is_refused(
     mode: str, options: dict[str, Any], message: str, tmp_path: Path
 ) -> None:
     with pytest.raises(UsageError, match=message):
-        job_request(inventory(tmp_path, "", f'replication = "{mode}"'), **NOTHING | options)
+        job_request(inventory(tmp_path, "", f'replication = "{mode}"'), ["/x/*"], **options)
 
 
 @pytest.mark.parametrize(
@@ -149,4 +135,4 @@ def test_a_variant_of_commit_is_refused(
 )
 def test_a_variant_of_commit(mode: str, typed: str | None, tmp_path: Path) -> None:
     given = inventory(tmp_path, "", f'replication = "{mode}"')
-    assert job_request(given, **NOTHING | {"commit": typed}).commit == typed
+    assert job_request(given, ["/x/*"], commit=typed).commit == typed

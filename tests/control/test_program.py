@@ -31,7 +31,8 @@ WRONG = {
     "kill --hosts h2": "--hosts: no such option, did you mean --host?; see: fab --help kill",
     "destroy --hosts h2": "--hosts: no such option, did you mean --limit?; see: fab --help destroy",
     "pause --dry": "--dry: no such option, did you mean --dry-run?; see: fab --help pause",
-    "--hosts h2 destroy": "--hosts: no such option; see: fab -l",
+    "--hosts h2 verify": "-H: verify cannot be limited to some hosts; see: fab --help verify",
+    "top --host h1 -H h2": "-H and --host exclude each other: choose one; see: fab --help top",
     "chaos --for 20": "--for: no such option, did you mean --duration?; see: fab --help chaos",
 }
 

@@ -39,7 +39,7 @@ def test_who_may_ask(given: str, headers: dict[str, str], why: str) -> None:
         ("heal", ["heal"]),
         ("partition --isolate h1 --for 60", ["partition", "--isolate=h1", "--for=60"]),
         ("kill-worker --all --host=h1", ["kill-worker", "--all", "--host=h1"]),
-        ("start-job --input --yes", None),
+        ("start-job --input --yes", ["start-job", "--input=--yes"]),
         ("start-job --input=--yes --input b", ["start-job", "--input=--yes", "--input=b"]),
         ("destroy --yes", None),
         ("heal destroy --yes", None),

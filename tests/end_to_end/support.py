@@ -17,8 +17,6 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from faultline.control.cluster import Cluster
-from faultline.control.jobs import job_start
 from provision.host import namespaces
 from tests.netns import TestCluster, poll
 from wc.backends.redis.keys import JobKeys
@@ -26,8 +24,6 @@ from wc.backends.redis.keys import JobKeys
 CLONE_NEWNET = 0x40000000
 #: A deadline, not an expectation: other work may share the machine.
 JOB_SECONDS = 200.0
-#: Bytes of a split, and how many a worker claims at a time, of jobs that are to go on smoothly.
-SMALL, BATCH = 8192, 2
 
 
 @contextmanager
@@ -160,16 +156,6 @@ def stopped(pids: list[int]) -> Iterator[None]:
         for pid in pids:
             with suppress(ProcessLookupError):  # it may have been ended for good
                 os.kill(pid, signal.SIGCONT)
-
-
-def begin(hosts: Cluster, pattern: str, job: str) -> dict[str, object]:
-    """Start a job of many splits that workers claim few of at a time; its specification."""
-    request = job_start.Request(pattern, job, "whitespace", "strict", SMALL, shared=True)
-    shares = job_start.files_by_origin(hosts, request)
-    spec = job_start.specify(hosts, request, shares) | {"batch": BATCH}
-    job_start.prepare(hosts, spec, shares)
-    job_start.activate(hosts, spec)
-    return spec
 
 
 def questions(cluster: TestCluster) -> list[int]:

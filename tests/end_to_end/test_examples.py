@@ -11,18 +11,24 @@ from pathlib import Path
 
 import pytest
 
+from tests.end_to_end.test_upgrade import git, tree_of
 from tests.machine import require_root
 from tests.netns import CHECKOUT, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
+RELEASED = "0c88351"
+#: The released examples must pass unchanged. While they are today's, one run shows both.
+ARE_RELEASED = git("diff", "--quiet", RELEASED, "--", "examples").returncode == 0
 
 
-def test_examples(tmp_path: Path) -> None:
+@pytest.mark.parametrize("commit", [""] if ARE_RELEASED else ["", RELEASED])
+def test_examples(commit: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Expect etcd to be linearizable, and kv to lose a write: its report begins with that write and
     the read that misses it."""
     require_root()
+    tree = tree_of(commit, tmp_path_factory.mktemp("released")) if commit else CHECKOUT
     for example in ("kv", "etcd"):  # the pytest.ini of etcd stays
-        shutil.copytree(CHECKOUT / "examples" / example, tmp_path, dirs_exist_ok=True)
+        shutil.copytree(tree / "examples" / example, tmp_path, dirs_exist_ok=True)
     inventory = tmp_path / "etcd.toml"
     text = inventory.read_text().replace('name = "etcd"', f'name = "{unique_name()}"', 1)
     _, table, store = (tmp_path / "kv.toml").read_text().partition("[[programs]]")

@@ -9,9 +9,8 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from faultline.control.commands.stream import stream
 
-from faultline.control.jobs.job_start import JobError
+import faultline
 from faultline.control.stream import max_rate
 from tests.end_to_end.support import (
     answer_of,
@@ -109,11 +108,7 @@ def test_what_is_shed_is_named(cluster: TestCluster, files: str) -> None:
 
 
 def test_the_greatest_rate(
-    cluster: TestCluster,
-    folder: Path,
-    files: str,
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
+    cluster: TestCluster, folder: Path, files: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Given short trials and rates far apart. Expect one that is kept up with, and one that is not;
     no rate if a file cannot be counted; and nothing left of any trial."""
@@ -121,17 +116,12 @@ def test_the_greatest_rate(
     monkeypatch.setattr(max_rate, "PRECISION", 4.0)
     monkeypatch.setattr(max_rate, "FIRST_RATE", 4000.0)
     before = cluster.json("jobs")["jobs"]
-    given = dict.fromkeys(("name", "tokenizer", "encoding_errors", "top", "ramp", "duration"))
-    given |= dict.fromkeys(("seed", "batch", "policy", "in_flight", "window", "watch"))
-    flags = dict.fromkeys(("no_wait", "loop", "poisson"), False)
-    path = str(cluster.path)
-    assert stream(path, inputs=[files], rate="max", as_json=True, **given, **flags) == 0
-    answer = json.loads(capsys.readouterr().out)
+    answer = faultline.Cluster(cluster.path).stream(input=files, rate="max")
     kept_up = {trial["rate"]: trial["kept_up"] for trial in answer["trials"]}
     assert kept_up[answer["rate"]]
     assert not all(kept_up.values())
     (folder / "0.txt").write_bytes(b"word " * 1000 + b"\xff")  # behind what planning reads
-    with pytest.raises(JobError, match=r"cannot be counted, such as .* not UTF-8"):
-        stream(path, inputs=[files], rate="max", as_json=True, **given, **flags)
+    with pytest.raises(faultline.Error, match=r"cannot be counted, such as .* not UTF-8"):
+        faultline.Cluster(cluster.path).stream(input=files, rate="max")
     after = cluster.json("jobs")["jobs"]
     assert [job["name"] for job in after] == [job["name"] for job in before]

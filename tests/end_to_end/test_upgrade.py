@@ -55,8 +55,11 @@ def git(*words: str) -> subprocess.CompletedProcess[bytes]:
 
 @pytest.fixture(params=old_commits())
 def old_tree(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
-    """The old commit's files. A shallow clone lacks them."""
-    commit = request.param
+    return tree_of(request.param, tmp_path)
+
+
+def tree_of(commit: str, tmp_path: Path) -> Path:
+    """An old commit's files. A shallow clone lacks them."""
     archive = git("archive", "--format=tar", commit)
     if archive.returncode != 0:
         reason = (

@@ -14,7 +14,8 @@ import os, signal, threading
 from contextlib import nullcontext
 from pathlib import Path
 from unittest import mock
-from provision import commands
+from faultline.control.operations import logs
+from provision.printer import Printer
 
 main = threading.get_native_id()
 
@@ -23,14 +24,13 @@ def interrupt():
         pass
     signal.pthread_kill(threading.get_ident(), signal.SIGINT)
 
-def lines(*_):
+def lines(*_, **__):
     yield "one"
     threading.Thread(target=interrupt).start()
     os.read(os.pipe()[0], 1)
 
-replaced = {"open_inventory": mock.Mock(), "choose_hosts": mock.MagicMock(), "lines": lines}
-with mock.patch.multiple(commands, connect=lambda *_: nullcontext(), **replaced):
-    raise SystemExit(commands.logs("x", "h1", "redis", follow=True, count="1"))
+with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), log_lines=lines):
+    logs.follow(None, None, "redis", 1, Printer())
 """
 
 

@@ -57,10 +57,12 @@ def test_a_terminal_gets_no_control_characters() -> None:
 
 
 WORDS = """
-from faultline.control.word_table import print_words
+from faultline.control.word_table import word_table
+from provision.printer import Printer
+from provision.result import Result
 from provision.output import exit_on_broken_pipe, print_text
 exit_on_broken_pipe()
-print_words([("caf\\xe9\\u738b", 2)])
+Printer().show(Result({}, [word_table([("caf\\xe9\\u738b", 2)])]))
 print_text("/in/\\udcff\\u738b")
 """
 

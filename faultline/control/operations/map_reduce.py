@@ -24,7 +24,6 @@ class Output(TypedDict, total=False):
     """The ``output``, the numbers of tasks, and the figures of wc/mapreduce/summary.py."""
 
     job: str
-    engine: str
     output: str
     maps: int
     reduces: int

@@ -10,9 +10,10 @@ import pytest
 
 from faultline.control.cluster import HostError
 from faultline.control.jobs import job_progress
+from wc.jobs.spec import JobSpec
 
 ORIGINS = ["h1", "h2", "h3"]
-SPEC = {"name": "job", "origins": ORIGINS}
+SPEC = JobSpec("job", "/in/*", "whitespace", "strict", 1, 1, tuple(ORIGINS), True, 1.0)
 DONE = {"phase": "done", "outcome": {"complete": True, "away": [], "dead": {}}}
 
 
@@ -23,8 +24,8 @@ class Hosts:
         self._updates = updates
         self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
 
-    def origins(self, spec: dict[str, Any]) -> list[Any]:
-        return [self.inventory.host(name) for name in spec["origins"]]
+    def origins(self, spec: JobSpec) -> list[Any]:
+        return [self.inventory.host(name) for name in spec.origins]
 
     def stream(self, host: Any, *_: str) -> Iterator[dict[str, Any]]:
         if host.name not in self._updates:

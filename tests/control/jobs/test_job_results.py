@@ -6,14 +6,16 @@ from io import StringIO
 from typing import Any
 
 import pytest
-from faultline.control.commands.results import _title
 from rich.console import Console
 
 from faultline.control import progress_bar
 from faultline.control.formats import format_duration, format_size
 from faultline.control.jobs.job_progress import Progress
-from faultline.control.jobs.job_results import absence_lines, figures, summary_lines, verdict_lines
+from faultline.control.jobs.job_results import figures, summary_lines
+from faultline.control.operations.verify import verdict_lines
+from faultline.control.operations.words import absence_lines, title
 from faultline.control.word_table import word_table
+from wc.jobs.spec import JobSpec
 
 
 @pytest.mark.parametrize(
@@ -81,7 +83,7 @@ def test_one_split_is_not_splits() -> None:
         "applied": 1,
         "total": 1,
     }
-    assert _title(words) == "j on h1: complete, 1/1 split"
+    assert [*title(words)] == ["j on h1: complete, 1/1 split"]
 
 
 def test_the_rate_is_of_what_was_counted_since() -> None:
@@ -113,7 +115,7 @@ def outcome(**changes: Any) -> dict[str, Any]:
     } | changes
 
 
-SPEC = {"name": "books", "created": 100.0}
+SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
 
 
 def test_summary_of_a_complete_job() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from faultline.control.jobs import job_start
+from faultline.control.jobs import job_start, specifying
 from wc.cli.file_commands import ANSWERS
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
@@ -23,17 +23,6 @@ HOSTS = ("h1", "peers", "h3")
 def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
 ) -> None:
-    class Cluster:
-        inventory = SimpleNamespace(host=lambda name: name)
-
-        def on_all(self, work: Any, hosts: Any) -> dict[str, Any]:
-            return {host: work(SimpleNamespace(name=host)) for host in hosts}
-
-        def ask(self, host: Any, command: str, stdin: str) -> Any:
-            monkeypatch.setattr(sys, "stdin", io.StringIO(stdin))
-            config: Any = SimpleNamespace(jobs=tmp_path / host.name, host=host.name)
-            return ANSWERS[command](config, argparse.Namespace(activate=True))
-
     # Given a share for each host, of files whose names look like a request
     shares = {
         host: [[f'/{host}", "peers": {{"\udc80\\', 7, number, "none", False]]
@@ -41,7 +30,12 @@ def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
     }
     spec = JobSpec("job", '", "peers": ', "whitespace", "strict", 9, 1, HOSTS, shared, 1.0)
     # If the job is prepared
-    job_start.prepare(Cluster(), vars(spec), shares)  # type: ignore[arg-type]
+    for host in HOSTS:
+        monkeypatch.setattr(
+            sys, "stdin", io.StringIO(job_start.submission(spec, shares).request(host))
+        )
+        config: Any = SimpleNamespace(jobs=tmp_path / host, host=host)
+        ANSWERS["prepare"](config, argparse.Namespace(activate=True))
     # Expect each host to have its own, and those of the others only if it can read them
     for host in HOSTS:
         folder = JobFolder(tmp_path / host / "job")
@@ -57,7 +51,7 @@ def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
 def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
     """Given many files of a few bytes, 64 of which share a split; or few, with a split each."""
     workers = SimpleNamespace(per_host=2)
-    cluster: Any = SimpleNamespace(inventory=SimpleNamespace(workers=workers, hosts=()))
-    request = job_start.Request("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
+    inventory: Any = SimpleNamespace(workers=workers, hosts=())
+    request = specifying.Request("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
     shares = {"h1": [[f"/in/{number}", 14, 1, "none", False] for number in range(files)]}
-    assert job_start.specify(cluster, request, shares)["batch"] == batch
+    assert specifying.specify(inventory, request, shares).batch == batch

@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from faultline.control.commands.results import _title
 
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.jobs.job_state import job_state, merge_wait_reasons
+from faultline.control.operations.words import title
 from faultline.control.progress_bar import line
 
 
@@ -154,7 +154,10 @@ def test_every_command_says_the_same() -> None:
     found = job_state("books", {"h1": answer(), "h2": UNAWARE})
     assert found is not None
     words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
-    assert _title(words) == "books on h1: converging, 9/9 splits\n  waits for h2 to hear of the job"
+    assert [*title(words)] == [
+        "books on h1: converging, 9/9 splits",
+        "  waits for h2 to hear of the job",
+    ]
     # A driver that is cut off is where it was, whatever the others have done since.
     progress = Progress({"h1": {"phase": "counting"}}, state=found)
     assert line(progress).startswith("converging: ")

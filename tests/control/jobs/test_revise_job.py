@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from faultline.control.jobs import revise_job
-from faultline.control.jobs.job_start import JobError
+from faultline.control.jobs.job_names import JobError
+from wc.jobs.spec import JobSpec
 
 HOSTS = ("h1", "h2", "h3")
-SPEC = {"name": "j", "input": "/in/*.txt\n/in/b c", "origins": HOSTS, "shared": True}
+SPEC = JobSpec("j", "/in/*.txt\n/in/b c", "whitespace", "strict", 1, 1, tuple(HOSTS), True, 1.0)
 
 
 class Hosts:
@@ -22,8 +24,8 @@ class Hosts:
         self.keep, self.asked = keep, list[str]()
         self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
 
-    def origins(self, spec: dict[str, Any]) -> list[Any]:
-        return [self.inventory.host(name) for name in spec["origins"]]
+    def origins(self, spec: JobSpec) -> list[Any]:
+        return [self.inventory.host(name) for name in spec.origins]
 
     def on_all(self, work: Any, hosts: Any = None) -> dict[str, Any]:
         return {name: work(SimpleNamespace(name=name)) for name in HOSTS}
@@ -41,7 +43,7 @@ class Hosts:
 
 
 def revised(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revise_job.Revision:
-    monkeypatch.setattr(revise_job, "require", lambda *_: SPEC | options)
+    monkeypatch.setattr(revise_job, "require", lambda *_: replace(SPEC, **options))
     return revise_job.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
 
 

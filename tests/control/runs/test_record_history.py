@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
-from faultline.control.commands.record_history import client_events, record_history, seconds
-from faultline.control.commands.runs import timeline
 
 import faultline
-from faultline.chaos.commands import check
+from faultline.control.operations.record_history import client_events, seconds
 from faultline.history.operation import OK, UNKNOWN, Operation
-from provision.exit_codes import DONE, FAILED, UsageError
 from tests.machine import needs_root
 from tests.netns import unique_name
 
 
 @needs_root
-def test_a_history_becomes_a_run(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_history_becomes_a_run(tmp_path: Path) -> None:
     """Given a history with an error, and no hosts. Expect the run to name the hosts whose faults
     it lacks, and its verdict to be the same when it is judged again."""
     inventory = tmp_path / "inventory.toml"
@@ -32,17 +28,15 @@ def test_a_history_becomes_a_run(tmp_path: Path, capsys: pytest.CaptureFixture[s
     with history.read("x") as found:
         found.value = None
     file = history.save(tmp_path / "kv.jsonl")
-    with pytest.raises(UsageError, match=r"inventory.toml, line 1: .*: not as docs/formats.md"):
-        record_history(str(inventory), file=str(inventory), as_json=True)
+    cluster = faultline.Cluster(inventory)
+    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*: not as docs/formats"):
+        cluster.record_history(inventory)
 
-    assert record_history(str(inventory), file=str(file), as_json=True) == DONE
-    recorded = json.loads(capsys.readouterr().out)
+    recorded = cluster.record_history(file)
     assert (recorded["verdict"], list(recorded["missing"])) == ("invalid", ["h1", "h2", "h3"])
     assert [step["value"] for step in recorded["witness"]] == [1, None]
-    assert check(str(inventory), None, as_json=True) == FAILED
-    again = json.loads(capsys.readouterr().out)
-    assert {**again, "missing": recorded["missing"]} == recorded
-    assert timeline(str(inventory), run=None, job=None, open_page=False, as_json=True) == DONE
+    assert cluster.run("check", codes=[1]) | {"missing": recorded["missing"]} == recorded
+    assert Path(cluster.timeline()["png"]).exists()
 
 
 def test_operations_in_a_timeline() -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from faultline.control.formats import short_digest
 from faultline.control.jobs.job_state import latest
 from faultline.control.status import tables
 from faultline.control.status.gathering import _job, _replica
@@ -74,12 +75,14 @@ def test_the_latest_job_is_the_newest_that_anyone_knows() -> None:
     found = _job("new", states)
     assert found is not None
     assert found["applied"] == 0
-    assert _replica(states["h1"], "new")["applied"] == 0
-    assert _replica(states["h1"], "old")["applied"] == 1
-    assert _replica(states["h3"], "new") | {"redis": 0} == {
+    assert _replica(states["h1"], "new", None)["applied"] == 0
+    assert _replica(states["h1"], "old", None)["applied"] == 1
+    assert _replica(states["h3"], "new", None) | {"redis": 0} == {
         "reachable": False,
         "applied": 0,
         "digest": "",
+        "short_digest": short_digest(""),
+        "missing": None,
         "published": False,
         "extent": None,
         "redis": 0,

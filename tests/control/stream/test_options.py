@@ -8,29 +8,21 @@ import pytest
 
 from faultline.control.stream.options import stream_options
 from provision.exit_codes import UsageError
-
-NOTHING: dict[str, Any] = {
-    **dict.fromkeys(("rate", "ramp", "duration", "seed", "batch", "policy", "in_flight")),
-    **{"poisson": False, "loop": False, "window": None, "watch": None},
-}
+from wc.jobs.schedule import Schedule
 
 
 def test_a_rate_and_a_ramp() -> None:
-    steady = stream_options(**NOTHING | {"rate": "20", "loop": True})
-    assert steady["schedule"]["rate"] == 20
-    assert steady["schedule"]["seconds"] == 600
-    ramp = stream_options(**NOTHING | {"ramp": "20:200:1m", "window": "10s", "policy": "shed"})
-    schedule = ramp["schedule"]
-    assert [schedule[key] for key in ("rate", "ramp_rate", "ramp_seconds")] == [20, 200, 60]
-    assert (schedule["seconds"], ramp["window"], ramp["policy"]) == (0, 10, "shed")
+    steady = stream_options(rate="20", loop=True).schedule
+    assert (steady.rate, steady.seconds) == (20, 600)
+    ramp = stream_options(ramp="20:200:1m", window="10s", policy="shed")
+    assert ramp.schedule == Schedule(0, 0, rate=20, ramp_rate=200, ramp_seconds=60)
+    assert (ramp.window, ramp.policy) == (10, "shed")
 
 
 def test_the_same_chance_again() -> None:
     """Given no seed, expect one to be chosen, which the job keeps."""
-    given = NOTHING | {"rate": "5", "poisson": True}
-    seeds = {stream_options(**given)["schedule"]["seed"] for _ in range(5)}
-    assert len(seeds) > 1
-    assert stream_options(**given | {"seed": "7"})["schedule"]["seed"] == 7
+    assert len({stream_options(rate=5, poisson=True).schedule.seed for _ in range(5)}) > 1
+    assert stream_options(rate=5, poisson=True, seed=0).schedule.seed == 0
 
 
 @pytest.mark.parametrize(
@@ -51,5 +43,5 @@ def test_the_same_chance_again() -> None:
 )
 def test_what_is_refused(typed: dict[str, Any], reason: str) -> None:
     with pytest.raises(UsageError) as refused:
-        stream_options(**NOTHING | typed)
+        stream_options(**typed)
     assert reason in str(refused.value)

@@ -8,10 +8,12 @@ from typing import Any
 import pytest
 
 from faultline.control.cluster import HostError
-from faultline.control.jobs import job_start
-from faultline.control.jobs.job_start import JobError, Request
+from faultline.control.jobs import finding
+from faultline.control.jobs.job_names import JobError
+from faultline.control.jobs.specifying import Request
 from faultline.control.stream import starting
 from wc.jobs.schedule import Schedule
+from wc.jobs.stream import Stream
 
 HOSTS = ("h2", "h1", "h3")
 
@@ -27,7 +29,7 @@ class Cluster:
 
 
 def request(name: str = "", watch: str = "") -> Request:
-    stream = {"schedule": {"rate": 1.0, "ramp_rate": 0.0}, "watch": watch}
+    stream = Stream(Schedule(0.0, 0.0, 1.0), watch=watch)
     return Request("/in/*", name, "whitespace", "strict", 1, shared=True, stream=stream)
 
 
@@ -40,7 +42,7 @@ def test_a_folder_that_cannot_be_watched() -> None:
 
 def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Given a job under the name of a deleted one. Expect the command that deletes it."""
-    monkeypatch.setattr(job_start, "find", lambda *_: {"name": "clicks.2"})
+    monkeypatch.setattr(finding, "find", lambda *_: SimpleNamespace(name="clicks.2"))
     cluster: Any = Cluster()
     with pytest.raises(JobError, match=r"fab delete-job --job clicks\.2$"):
         starting.start(cluster, request(name="clicks"))
@@ -50,8 +52,7 @@ def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_hosts_without_files_do_not_lower_the_rate(files: int) -> None:
     """Given files for some of three hosts, which send 50 a second again and again."""
     shares = {host: range(files)[index::3] for index, host in enumerate(sorted(HOSTS))}
-    options = {"begins": 0.0, "seconds": 10.0, "rate": 50.0, "ramp_rate": 0.0, "loop": True}
-    schedule = Schedule(**starting.at_full_rate({"schedule": options}, shares)["schedule"])
+    schedule = starting.at_full_rate(Stream(Schedule(0.0, 10.0, 50.0, loop=True)), shares).schedule
     sent = sum(
         number
         for index, share in enumerate(shares.values())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from faultline.control.jobs.job_progress import Progress
@@ -10,22 +12,14 @@ from faultline.control.runs.seconds import rows_since
 from faultline.control.stream import max_rate, summary
 from faultline.control.stream.view import StreamView
 from tests.control.runs import streams
+from wc.jobs.schedule import Schedule
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
 
-SPEC = {
-    "name": "clicks",
-    "origins": list(streams.HOSTS),
-    "stream": {
-        "policy": "shed",
-        "watch": "",
-        "schedule": {
-            "begins": streams.START,
-            "seconds": 120.0,
-            "rate": 126.0,
-            "ramp_seconds": 0.0,
-            "poisson": True,
-        },
-    },
-}
+STREAM = Stream(Schedule(streams.START, 120.0, 126.0, poisson=True), "shed")
+SPEC = JobSpec(
+    "clicks", "/in/*", "whitespace", "strict", 1, 1, tuple(streams.HOSTS), True, 1.0, stream=STREAM
+)
 
 
 def test_the_summary() -> None:
@@ -70,12 +64,10 @@ def test_the_rate_is_that_of_the_time_in_which_files_were_due(seconds: float) ->
     """Given 6,000 files at 1,000 a second, of which hosts record the last ones in a seventh second;
     with a duration, or until each was sent. One host of three has no files."""
     begins, rate = streams.START, 1500.0  # with the turns of the host that sends nothing
-    schedule = {"begins": begins, "seconds": seconds, "rate": rate, "ramp_seconds": 0.0}
-    stream = {"watch": "", "schedule": schedule | {"poisson": False}}
     due = [0, *(min(3000, 500 * second + 400) for second in range(7))]
     sender = [{"at": begins + 0.8 + n, "due": number} for n, number in enumerate(due, -1)]
     rows = {"h1": sender, "h2": sender, "h3": [row | {"due": 0} for row in sender]}
-    spec = {"origins": list(rows), "stream": stream}
+    spec = replace(SPEC, stream=Stream(Schedule(begins, seconds, rate)))
     assert summary.seconds_due(spec, rows) == pytest.approx(6.0)
 
 

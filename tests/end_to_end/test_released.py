@@ -1,0 +1,63 @@
+"""The commands, options, exit codes and JSON keys of the released commit are all still there."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import fabfile
+import faultline
+from tests.netns import netns_cluster
+
+LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
+#: A counting cluster that also has a program of the user's own.
+TABLES: dict[str, Any] = {
+    "programs": [{"name": "node", "command": "sleep 3000"}],
+    "workers": {"per_host": 1},
+}
+
+
+def rows(mark: str) -> list[list[str]]:
+    return [line.removeprefix(mark).split(" -> ") for line in LINES if line.startswith(mark)]
+
+
+def keys(value: Any, path: str = "") -> Iterator[str]:
+    """Yield the path of each key, such as hosts.h1.ok. Lists add nothing to it."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield f"{path}{key}"
+            yield from keys(item, f"{path}{key}.")
+    for item in value if isinstance(value, list) else ():
+        yield from keys(item, path)
+
+
+def write_files(folder: Path) -> None:
+    for name in "abc":
+        (folder / f"{name}.txt").write_text("the words of a file\n" * 100)
+    history = faultline.History()
+    with history.write("x", 1):
+        pass
+    history.save(folder / "history.jsonl")
+
+
+def test_commands_and_options() -> None:
+    contexts = {context.name: context for context in fabfile.namespace.to_contexts()}
+    for name, options in rows("fab "):
+        flags = contexts[name].flags.items()
+        assert set(options.split()) <= {flag + "=" * kind.takes_value for flag, kind in flags}, name
+        assert callable(getattr(faultline.Cluster, name.replace("-", "_")))
+
+
+@pytest.mark.cluster
+def test_exit_codes_and_keys(folder: Path, tmp_path: Path) -> None:
+    write_files(folder)
+    with netns_cluster(tmp_path, **TABLES) as cluster:
+        for line, code, expected in rows("$ "):
+            words = shlex.split(line.replace("DIR", str(folder)))
+            answer = json.loads(cluster.fab(*words, "--json", code=int(code)).stdout)
+            assert set(expected.split()) - set(keys(answer)) == set(), line
