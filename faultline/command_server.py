@@ -48,6 +48,7 @@ def _clients(control: socket.socket) -> Iterator[socket.socket]:
     """Yield the connections that the program sends, until it has ended."""
     others = pkgutil.iter_modules(operations.__path__, f"{operations.__name__}.")
     while files := socket.recv_fds(control, 1, 1)[1]:
+        os.set_inheritable(files[0], False)  # the client waits for all who have it
         yield socket.socket(fileno=files[0])
         for module in others:  # once, while the first command runs
             import_module(module.name)

@@ -9,7 +9,7 @@ from typing import TypedDict
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.jobs.job_names import JobError
-from faultline.control.jobs.job_state import ENDED, JobState, job_state, unanswered
+from faultline.control.jobs.job_state import ENDED, STATES, JobState, job_state, unanswered
 from provision.connect.hosts import results_or_raise
 from wc.core.records import HostState, ListedJob
 
@@ -95,7 +95,8 @@ def choose(listing: Listing, older_than: float | None, all_but: int | None) -> l
 
 def require_state(listing: Listing, name: str, *, running: bool) -> None:
     """Refuse to delete a job that runs, or to cancel one that does not. Raises JobError."""
-    state = next(job["state"] for job in listing.jobs if job["name"] == name)
+    # A job that has just started may be on the hosts' disks only.
+    state = next((job["state"] for job in listing.jobs if job["name"] == name), STATES[0])
     if not running and state not in ENDED:
         raise JobError(
             f"job {name} has not ended ({state}); fab cancel-job --job {name} ends and deletes it"
