@@ -56,6 +56,10 @@ class Interrupted(CommandError):
         super().__init__(message)
 
 
+class Detached(Interrupted):
+    """Ctrl-C has ended the watching, not the work. For people the message is ordinary output."""
+
+
 class Unexpected(CommandError):
     kind = "unexpected"
 
@@ -124,7 +128,10 @@ def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
         return code
     except (CommandError, KeyboardInterrupt) as raised:
         error = raised if isinstance(raised, CommandError) else Interrupted()
-    print_text(str(error), sys.stderr)
+    if isinstance(error, Detached) and not as_json:
+        print_text(f"\n{error}")
+    else:
+        print_text(str(error), sys.stderr)
     if as_json:
         print_json(error.answer_of_json())
     return error.code

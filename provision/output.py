@@ -78,15 +78,6 @@ def print_text(text: str, out: TextIO | None = None, *, fold: bool = True) -> No
     out.flush()
 
 
-def print_answer(answer: dict[str, Any], lines: Iterable[str], *, as_json: bool) -> None:
-    """Print the answer of a command: as one JSON object, or in lines for people."""
-    if as_json:
-        print_json(answer)
-    else:
-        for line in lines:
-            print_text(line)
-
-
 def folded(line: str, width: int) -> str:
     """Fold a line into rows of at most `width` characters, except for longer words, and for a
     command of `sudo_command`, which people paste."""

@@ -205,7 +205,7 @@ def test_small_files_share_tasks_and_a_bad_one_is_named(cluster: TestCluster, fo
         ("map = reduce = len", ("--arg", "x=1"), "it has no argument x"),
         ("map = reduce = len", ("--keep", "/tmp/x"), "--keep: not with --engine cluster"),
         ("map = reduce = len", ("--input", "/no/such"), "no file matches /no/such"),
-        ("map = reduce = len", ("--name", "x" * 61), "use at most 60 letters"),
+        ("map = reduce = len", ("--name", "x" * 61), "at most 60 characters"),
         ("map = len\ndef reduce(k, v): import nox", (), "line 2: ModuleNotFoundError: No module"),
     ],
 )

@@ -20,7 +20,7 @@ from faultline.control.jobs.specifying import Request
 from faultline.control.operations.words import first_words, table
 from faultline.control.runs import recorded
 from faultline.control.stream import sample
-from provision.exit_codes import Interrupted
+from provision.exit_codes import Detached
 from provision.inventory.model import Inventory
 from provision.result import Listener, Result
 from wc.jobs.spec import JobSpec
@@ -90,7 +90,7 @@ def start_job(
         except KeyboardInterrupt:
             if not begun:  # nothing has started on any host
                 raise
-            raise Interrupted(
+            raise Detached(
                 f"job {begun[0]} keeps running; follow it: fab start-job --name {begun[0]}"
             ) from None
         from faultline.control.runs.recording import try_to_record  # noqa: PLC0415 - see above

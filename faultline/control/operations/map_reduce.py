@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypedDict, cast
 from faultline.control.cluster import Cluster
 from faultline.control.jobs.input_patterns import fits_argument
 from provision.build.cache import DATA, PACKAGES
-from provision.exit_codes import Interrupted, UsageError
+from provision.exit_codes import Detached, UsageError
 from provision.inventory.model import Inventory
 from provision.result import Listener, Result
 
@@ -83,7 +83,7 @@ def on_cluster(inventory: Inventory, job: Request, listener: Listener) -> Result
         except KeyboardInterrupt:
             if not begun:
                 raise
-            raise Interrupted(
+            raise Detached(
                 f"the workers continue; run the same command with --name {job.name} to follow them "
                 "and get the output"
             ) from None
