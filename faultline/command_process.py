@@ -44,7 +44,7 @@ def reply(name: str, inventory: str | None, options: Options, timeout: float | N
     ):
         try:
             socket.send_fds(connection, [b"1"], [f.fileno() for f in (source, replies, errors)])
-            connection.settimeout(timeout)
+            connection.settimeout(None if timeout is None else max(timeout, 0.001))
             _await_end(connection)
         except BaseException as error:
             connection.settimeout(None)

@@ -41,9 +41,9 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         from faultline.command_line import parse  # noqa: PLC0415 - Invoke takes long to import
 
         try:
-            command, options = parse(words, self.commands())
+            command, options = parse([*map(str, words)], self.commands())
         except CommandError as error:
-            return _answer(words[0] if words else "", Reply.of_error(error), codes)
+            return _answer(str(words[0]) if words else "", Reply.of_error(error), codes)
         options.pop("json", None)
         return self._call(command, options, codes, timeout)
 
@@ -63,7 +63,8 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
             elif (reply := command.reply(path, options)).code == INTERRUPTED:
                 raise KeyboardInterrupt(reply.reason)
         except CommandError as error:
-            raise Error(f"{command.name}: {error}", error.code, error.answer_of_json()) from None
+            reply = Reply.of_error(error)
+            codes = ()  # it has not ended by itself, or not begun
         return _answer(command.name, reply, codes)
 
 
@@ -71,7 +72,9 @@ def _answer(name: str, reply: Reply, codes: Sequence[int]) -> dict[str, Any]:
     __tracebackhide__ = True
     if reply.code not in codes:
         reason = reply.reason.strip()[:2000] or f"exit code {reply.code}"
-        raise Error(f"{name}: {reason}", reply.code, reply.answer)
+        raise Error(
+            reason if reason.startswith(name) else f"{name}: {reason}", reply.code, reply.answer
+        )
     return reply.answer
 
 

@@ -50,6 +50,8 @@ class Listener:
     out: TextIO | None = None
     #: True if a person reads along, for whom hints are worth their time.
     is_person = False
+    #: An operation that ends well after Ctrl-C sets this, as its caller's program must still stop.
+    was_interrupted = False
 
     def __init__(self) -> None:
         self.warnings: list[str] = []

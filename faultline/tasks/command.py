@@ -121,6 +121,8 @@ class Command:
                 result = self.run(inventory, options, listener)
         except CommandError as error:
             return Reply.of_error(error)
+        if listener.was_interrupted:
+            raise KeyboardInterrupt
         reason = result.unknown or result.failed
         more = [warning for warning in listener.warnings if warning not in reason]
         answer = json.loads(json.dumps(result.answer))  # with lists for tuples, as in `--json`

@@ -171,7 +171,7 @@ class HostCommands(Commands):
         from faultline.control.operations import logs
 
         if follow and not self._listener.is_person:
-            raise UsageError("--json: not with --follow, which never ends")
+            raise UsageError("--json: not with --follow, which never ends; nor from Python")
         inventory, count = self._open(), units.count(0, 999_999).option("--lines", lines)
         if job is not None:
             if process or follow:

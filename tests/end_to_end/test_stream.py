@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import csv
 import json
+import signal
+import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -21,7 +24,7 @@ from tests.end_to_end.support import (
     until,
     workers,
 )
-from tests.netns import TestCluster
+from tests.netns import CHECKOUT, TestCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
 
@@ -125,3 +128,16 @@ def test_the_greatest_rate(
         faultline.Cluster(cluster.path).stream(input=files, rate="max")
     after = cluster.json("jobs")["jobs"]
     assert [job["name"] for job in after] == [job["name"] for job in before]
+
+
+def test_ctrl_c_ends_a_stream_and_the_program(cluster: TestCluster, files: str) -> None:
+    """Given a program that follows a stream; if it is interrupted, expect it not to go on."""
+    call = f"stream(input={files!r}, rate=5, loop=True, name='of-a-program')"
+    program = "import faultline, signal as s; s.signal(s.SIGINT, s.default_int_handler)\n"
+    program += f"faultline.Cluster({str(cluster.path)!r}).{call}"
+    with subprocess.Popen([sys.executable, "-c", program], cwd=CHECKOUT) as process:
+        until(lambda: job_files(cluster, "of-a-program", "progress.json"))
+        until(lambda: cluster.json("top", "--job", "of-a-program")["applied"])
+        process.send_signal(signal.SIGINT)
+        assert process.wait(120) == -signal.SIGINT
+    until(lambda: cluster.json("top", "--job", "of-a-program")["ended"])

@@ -37,6 +37,7 @@ def status(
                 listener.show(Result(current))
                 time.sleep(every)
                 current = gather(cluster, job)
+    listener.was_interrupted = True
     return Result(current)
 
 

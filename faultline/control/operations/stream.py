@@ -99,6 +99,7 @@ def _follow(cluster: Cluster, spec: JobSpec, listener: Listener) -> Progress:
     try:
         return to_the_end()
     except KeyboardInterrupt:
+        listener.was_interrupted = True
         listener.say("\nsending stopped; counting the files already sent (Ctrl-C: leave now)")
         try:
             _end(cluster, spec)
