@@ -27,7 +27,7 @@ from wc.core import forks
 #: Modules of faults, which have to be fast. A fork of a thread must not import anything: another
 #: thread may have been importing it.
 FAULTS = (
-    *("argparse", "http.client", "faultline.faults.commands", "faultline.faults.network.commands"),
+    *("argparse", "http.client", "faultline.faults.table", "faultline.faults.heal"),
     *(f"faultline.faults.host.{name}" for name in ("verbs", "probe", "ready", "restart")),
     *(f"cgroups.{name}" for name in ("v1", "v2", "signals", "probe")),
 )

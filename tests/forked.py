@@ -24,7 +24,7 @@ _context.set_forkserver_preload(
             f"faultline.control.operations.{name}"
             for name in ("revising", "verify", "repair", "status", "map_reduce")
         ),
-        *("provision.commands", "faultline.faults.commands"),
+        *("provision.commands", "faultline.faults.table"),
         *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
     ]
 )

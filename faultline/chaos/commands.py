@@ -20,7 +20,6 @@ from faultline.control.formats import plural
 from faultline.control.runs.folder import HISTORY, VERDICT, RunError, RunFolders
 from faultline.control.runs.folder import Run as RecordedRun
 from faultline.experiments import text
-from faultline.faults.network import stalls
 from faultline.history import operation as history
 from faultline.history.judges import judge
 from faultline.history.recording import History
@@ -64,8 +63,9 @@ def chaos(
     """Play ``times`` scenarios, which are drawn by the seeds from ``first`` on, or are written."""
     inventory_path = str(inventory.path)
     kinds = scenario.faults_of(inventory)
-    if "partition" in faults and "partition" not in kinds:
-        raise UsageError(f"--faults partition: {stalls.refusal(inventory)}")
+    for kind, why in (refusals := scenario.refusals(inventory)).items():
+        if kind in faults:
+            raise UsageError(f"--faults {kind}: {why}")
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     draw = partial(
         scenario.draw,
@@ -85,8 +85,8 @@ def chaos(
         raise UsageError("--input is missing: name files that all hosts have")
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(inventory_path, written, schedule or str(replay))
-    if not (written or faults) and (reason := stalls.refusal(inventory)):
-        listener.warn(f"no partitions are drawn: {reason}")
+    for kind, why in () if written or faults else refusals.items():
+        listener.warn(f"no {kind}s are drawn: {why}")
     judgements = []
     with tempfile.TemporaryDirectory(prefix="faultline-chaos-", dir="/var/tmp") as folder:
         Path(folder).chmod(0o755)  # the workers read the text

@@ -13,16 +13,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from faultline.chaos import leftovers
-from faultline.chaos.leftovers import reason
-from faultline.chaos.scenario import NONE, Scenario, Step
-from faultline.control.cluster import Answer, Cluster, HostError
+from faultline.chaos.nemesis import Nemesis
+from faultline.chaos.scenario import NONE, Scenario
+from faultline.control.cluster import Cluster, HostError
 from faultline.core_cluster import CoreCluster
-from faultline.history.operation import FAIL, OK, UNKNOWN
+from faultline.history.operation import FAIL, UNKNOWN
 from faultline.history.recording import History
-from faultline.tasks.command import Error
 from provision.build.cache import DATA
 from provision.exit_codes import CommandError
 from provision.inventory.model import Host, Inventory
@@ -34,8 +32,6 @@ WORDS, MAX_PARALLEL_FAULTS = 20, 8
 HEAL_TRIES = 5
 #: Time limit for a job to end once all is healed, seconds. Other work may share the machine.
 END_SECONDS = 180.0
-#: First words of faults after which a Redis may lack what it had not saved.
-DATA_LOSS_FAULTS = ("kill", "stop", "wipe")
 #: Bytes to append to a file that changes.
 GROWTH = 10_000
 APP = DATA / "apps/wordcount.py"
@@ -92,10 +88,11 @@ class Run:
         steps = sorted(scenario.steps, key=lambda step: step.at)
         work = {"job": self._count, "stream": self._stream, "map-reduce": self._map_reduce}
         work[NONE] = self._wait
+        nemesis = Nemesis(self._cluster, self._inventory, self._history, self._over, self._show)
         try:
             with ThreadPoolExecutor(MAX_PARALLEL_FAULTS + len(self._inventory.replicas)) as threads:
                 clients = [threads.submit(self._read, host) for host in self._inventory.replicas]
-                faults = [threads.submit(self._break, step) for step in steps]
+                faults = [threads.submit(nemesis.take, step) for step in steps]
                 try:
                     while self._history.now() < scenario.seconds:
                         work[scenario.workload](scenario.seconds - self._history.now())
@@ -104,6 +101,7 @@ class Run:
             for thread in [*clients, *faults]:
                 thread.result()
             self._heal()
+            nemesis.finish()
             for number, job in enumerate(self._jobs, 1):
                 self._show(f"verifying job {number} of {len(self._jobs)}")
                 self._prove(job, is_map_reduce=scenario.workload == "map-reduce")
@@ -174,37 +172,7 @@ class Run:
         with self._history.operation("work", NONE, ""):
             self._over.wait(seconds)
 
-    # The nemesis, and clients.
-
-    def _break(self, step: Step) -> None:
-        is_over = self._over.wait(max(0.0, step.at - self._history.now()))
-        kind = "heal" if step.is_end else step.words[0]
-        with self._history.operation("nemesis", kind, step.run) as outcome:
-            if is_over:
-                outcome.value = {"forgets": [], "error": "the run ended before"}
-                outcome.result = FAIL
-                return
-            self._show(f"{self._history.now():.0f} s: {step.run}")
-            # If the command fails halfway, it may have hit any host.
-            everyone = [host.name for host in self._inventory.hosts]
-            outcome.result, outcome.value = UNKNOWN, {"forgets": everyone}
-            try:
-                answer = self._fab(*step.words, codes=(0, 1))
-            except Error as error:
-                outcome.value["error"] = reason(error.answer) or str(error)
-                return
-            hits = targets_hit(answer)
-            loses_data = kind.partition("-")[0] in DATA_LOSS_FAULTS
-            forgets = {hit["host"] for hit in hits if loses_data and hit["target"] == "redis"}
-            lasts = max((float(hit.get("seconds_left", 0)) for hit in hits), default=0.0)
-            outcome.result, outcome.value = OK, {"forgets": sorted(forgets)}
-            if self._inventory.redis.replication == "wait":  # any later primary may lack writes
-                outcome.value["forgets"] = everyone
-            else:
-                outcome.value["until"] = round(self._history.now() + lasts, 3)
-            if not hits and not step.is_end:
-                outcome.result = FAIL
-                outcome.value["error"] = reason(answer) or "it had no effect"
+    # The clients.
 
     def _read(self, host: Host) -> None:
         """Read the latest job on a host's replica every READ_SECONDS until the end."""
@@ -258,15 +226,6 @@ class Run:
         with self._history.operation("work", "verify", job) as outcome:
             answer = self._fab("verify", "--job", job, codes=(0, 1, 2))
             outcome.value = {"verdict": UNKNOWN, **answer}
-
-
-def targets_hit(answer: Answer) -> list[dict[str, Any]]:
-    """Return the targets on which a fault took effect, by its command's answer."""
-    if answer.get("dry_run"):
-        return []
-    failed = {error["target"] for error in answer.get("errors", ())}
-    hits = [*answer.get("killed", ()), *answer.get("faults", ()), *answer.get("wiped", ())]
-    return [hit for hit in hits if not failed & {hit["host"], f"{hit['host']} {hit['target']}"}]
 
 
 def _both_jobs(name: str) -> tuple[str, str]:

@@ -17,16 +17,14 @@ from __future__ import annotations
 import math
 import random
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import toml
 
-from faultline.faults.crash_worker import POINTS
-from faultline.faults.names import BREAKS, ENDS
-from faultline.faults.network import stalls
-from provision.connect.factory import abilities
+from faultline.faults.kind import ANY, LINKS, Kind
+from faultline.faults.table import COMMANDS, KINDS, ended_by
 from provision.exit_codes import UsageError
 from provision.inventory.fields import nearest
 from provision.inventory.model import Inventory
@@ -37,8 +35,11 @@ NONE = "none"
 WORKLOADS = ("job", "stream", "map-reduce", NONE)
 #: Limits for the duration of a fault, seconds.
 SHORTEST, LONGEST = 2, 10
-
-Draw = Callable[[random.Random, Inventory], str]
+#: Kinds are drawn from this order, then all others: so a released seed goes on drawing the same.
+FIRST = (
+    "kill-worker", "pause-worker", "slow-worker", "crash-worker", "kill-driver", "kill-redis",
+    "stop-redis", "partition", "kill", "pause", "slow", "stop",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -55,7 +56,7 @@ class Step:
     @property
     def is_end(self) -> bool:
         """True if the command ends faults."""
-        return self.words[0] in ENDS or "--off" in self.words
+        return ended_by(self.words) is not None
 
 
 @dataclass(frozen=True)
@@ -69,60 +70,37 @@ class Scenario:
         return toml.dumps({"workload": self.workload, "seconds": self.seconds, "steps": steps})
 
 
-def _worker(rng: random.Random, inventory: Inventory) -> str:
-    host = rng.choice(inventory.hosts).name
-    return f"--host {host} --worker {rng.randrange(inventory.workers.per_host)}"
+def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
+    """Return the kinds that can be drawn on a cluster, by the names that `--faults` takes."""
+    has_target = {ANY: bool(inventory.programs), LINKS: True}
+    by_name: dict[str, list[Kind]] = {}
+    for kind in (KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])):
+        can_hit = has_target.get(kind.program, inventory.cluster.counting)
+        if kind.drawn_as and can_hit and not kind.refusal(inventory):
+            by_name.setdefault(kind.drawn_as, []).append(kind)
+    return by_name
 
 
-def _redis(rng: random.Random, inventory: Inventory) -> str:
-    return f"--host {rng.choice(inventory.redis_hosts).name}"
+def refusals(inventory: Inventory) -> dict[str, str]:
+    """Return why a cluster cannot have some faults, by the names that `--faults` takes."""
+    drawn = (kind for kind in KINDS.values() if kind.drawn_as)
+    return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
 
 
-def _process(rng: random.Random, inventory: Inventory) -> str:
-    own = [(program.name, host) for program in inventory.programs for host in program.hosts]
-    name, host = rng.choice(own)
-    return f"--process {name} --host {host}"
-
-
-def _for(rng: random.Random) -> str:
-    return f"--for {rng.randint(SHORTEST, LONGEST)}"
-
-
-def _partition(rng: random.Random, inventory: Inventory) -> str:
-    host = rng.choice(inventory.hosts).name
-    of_packets = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
-    cut = rng.choice((f"--isolate {host}", "--ring", *of_packets))
-    return f"partition {cut} {_for(rng)}"
-
-
-#: Functions that draw a fault's command, by the names that `--faults` takes, and those that draw
-#: faults of the user's own programs.
-FAULTS: dict[str, Draw] = {
-    "kill-worker": lambda c, i: f"kill-worker {_worker(c, i)}",
-    "pause": lambda c, i: f"pause-worker {_worker(c, i)} {_for(c)}",
-    "slow": lambda c, i: f"slow-worker --cpu 10 {_worker(c, i)} {_for(c)}",
-    "crash": lambda c, i: f"crash-worker --at {c.choice(list(POINTS))} {_worker(c, i)} {_for(c)}",
-    "kill-driver": lambda c, i: f"kill-driver --host {c.choice(i.origins).name}",
-    "kill-redis": lambda c, i: f"kill-redis {_redis(c, i)}",
-    "stop-redis": lambda c, i: f"stop-redis {_redis(c, i)} {_for(c)}",
-    "partition": _partition,
-}
-OWN_FAULTS: dict[str, Draw] = {
-    "kill": lambda c, i: f"kill {_process(c, i)}",
-    "pause": lambda c, i: f"pause {_process(c, i)} {_for(c)}",
-    "slow": lambda c, i: f"slow --cpu 10 {_process(c, i)} {_for(c)}",
-    "stop": lambda c, i: f"stop {_process(c, i)} {_for(c)}",
-}
-
-
-def faults_of(inventory: Inventory) -> dict[str, list[Draw]]:
-    """Return the functions that draw faults of a cluster, by the names that `--faults` takes."""
-    faults = FAULTS if inventory.cluster.counting else {"partition": _partition}
-    tables = [faults, *[OWN_FAULTS] * bool(inventory.programs)]
-    names = dict.fromkeys(name for table in tables for name in table)
-    if stalls.refusal(inventory):
-        del names["partition"]
-    return {name: [table[name] for table in tables if name in table] for name in names}
+def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
+    """Draw the command of a fault. Of any process it hits the user's own programs."""
+    words = [kind.name, kind.draw(rng, inventory) if kind.draw else kind.options]
+    if kind.program == ANY:
+        own = [(program.name, host) for program in inventory.programs for host in program.hosts]
+        words.append("--process {} --host {}".format(*rng.choice(own)))
+    elif kind.program != LINKS:
+        hosts = {"driver": inventory.origins, "redis": inventory.redis_hosts}
+        words.append(f"--host {rng.choice(hosts.get(kind.program, inventory.hosts)).name}")
+    if kind.program == "worker":
+        words.append(f"--worker {rng.randrange(inventory.workers.per_host)}")
+    if kind.lasts:
+        words.append(f"--for {rng.randint(SHORTEST, LONGEST)}")
+    return " ".join(filter(None, words))
 
 
 def draw(
@@ -138,15 +116,23 @@ def draw(
     """Draw a scenario at random. The same arguments give the same one.
 
     ``intensity`` faults begin at a time, on average ``interval`` seconds after the last ones.
+    Raises UsageError if the workload reaches none of the faults.
     """
     rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - to be repeated, not secret
     by_name = faults_of(inventory)
+    # A fault that is only armed needs work that reaches it.
+    reached = [name for name in faults if workload != NONE or not by_name[name][0].strikes]
+    if not reached:
+        why = (
+            f"workload {workload} reaches none of them" if faults else "this cluster can have none"
+        )
+        raise UsageError(f"--faults {','.join(faults)}".rstrip() + f": {why}")
     while (start := start + rng.uniform(0.5, 1.5) * interval) < seconds:
         for _ in range(intensity):
-            functions = by_name[rng.choice(faults)]
+            kinds = by_name[rng.choice(reached)]
             # A choice from one would change what a seed has drawn since the first release.
-            function = rng.choice(functions) if len(functions) > 1 else functions[0]
-            steps.append(Step(round(start, 1), function(rng, inventory)))
+            kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
+            steps.append(Step(round(start, 1), _command(kind, rng, inventory)))
     return Scenario(workload, seconds, tuple(steps))
 
 
@@ -190,9 +176,8 @@ def _refusal(run: str) -> str:
         command, *options = shlex.split(run) or [""]
     except ValueError:  # shlex names no quote
         return "a quote is open: close it, or write \\ before an apostrophe"
-    allowed = [*BREAKS, *ENDS]
-    if command not in allowed:
-        return nearest(command, allowed)
-    if command == "wipe-redis" and "--yes" not in options:
+    if command not in COMMANDS:
+        return nearest(command, COMMANDS)
+    if command in KINDS and KINDS[command].asks and "--yes" not in options:
         return "nobody can be asked during a run: add --yes"
     return ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import html
 import json
 import shlex
 import sys
@@ -26,7 +27,8 @@ from faultline.core_cluster import CoreCluster
 from faultline.dashboard import metrics
 from faultline.dashboard.access import refusal
 from faultline.dashboard.collector import SECONDS, Collector
-from faultline.faults.names import BREAKS, ENDS
+from faultline.faults import table
+from faultline.faults.kind import ANY
 from faultline.tasks.options import flag
 from provision.build.cache import PACKAGES
 from provision.exit_codes import UsageError
@@ -39,7 +41,13 @@ PROGRAM = (sys.executable, "-P", "-c", f"{_START}; program.main()")
 PAGE = Path(__file__).with_name("page")
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 #: Commands that buttons may run: faults, their ends, jobs and read repair.
-COMMANDS = (*BREAKS, *ENDS, "start-job", "read-repair")
+COMMANDS = (*table.COMMANDS, "start-job", "read-repair")
+#: The table of fault kinds for the page. Each process has buttons for the kinds that hit any.
+FAULTS = {
+    name: {key: getattr(kind, key) for key in ("effect", "ends", "lasts", "options", "names")}
+    | {"hitsAny": kind.program == ANY}
+    for name, kind in table.KINDS.items()
+}
 #: Allows the page's own parts only, and inline styles, which the charts need.
 POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
 #: Maximum length of a command's output on the page, characters.
@@ -106,6 +114,7 @@ class Dashboard:
         # The page requests its parts with its own token.
         text = file.read_text()
         if file.suffix == ".html":
+            text = text.replace("FAULTS", html.escape(json.dumps(FAULTS)))
             text = text.replace("TOKEN", quote(self._token, safe="")).replace(
                 "PROGRAM", Program.name
             )

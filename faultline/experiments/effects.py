@@ -13,9 +13,10 @@ from typing import Any
 from faultline.control.cluster import Answer
 from faultline.control.formats import plural
 from faultline.control.runs.folder import Run
+from faultline.faults.answers import targets_hit
+from faultline.faults.kind import Kind
+from faultline.faults.table import KINDS
 
-#: The parts of a fault command's answer that list what it broke.
-BROKEN = ("faults", "killed", "wiped")
 #: Names of the inputs of each kind of run.
 UNITS = {"job": "split", "stream": "file"}
 
@@ -33,26 +34,27 @@ class Fault:
 
     @property
     def targets(self) -> list[Answer]:
-        return [target for key in BROKEN for target in self.answer.get(key, ())]
+        return targets_hit(self.answer)
 
 
 def effect(fault: Fault, run: Run, workers: int) -> str:
     """Describe what a fault met in a run of so many workers; "" if it came too late for them."""
     lines = (run.path / "events.jsonl").read_text().splitlines()
     events: list[dict[str, Any]] = [json.loads(line) for line in lines]
-    if fault.kind == "crash-worker":
+    kind = KINDS[fault.kind]
+    if kind.strikes:
         died = _died(fault, events)
         text = f"{died} of {plural(len(fault.targets), 'worker')} died there"
         return f"{fault.kind}: {text}" if died else ""
-    left = min(_left(fault.kind, target, events) for target in fault.targets)
+    left = min(_left(kind, target, events) for target in fault.targets)
     inputs = plural(run.facts["inputs"], UNITS[run.facts["kind"]])
-    idle = workers if fault.kind.endswith("-worker") else 0
+    idle = workers if kind.program == "worker" else 0
     return f"{fault.kind}: {left:,} of {inputs} were left" if left > idle else ""
 
 
-def _left(kind: str, target: Answer, events: list[dict[str, Any]]) -> int:
+def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
     """Return the inputs that were left when the target was broken; 0 if the run had ended."""
-    name = target.get("id", f"{kind}-{target['target']}-")
+    name = target.get("id", kind.id(target["target"], ""))
     return max(
         (
             event["left"]

@@ -1,193 +1,177 @@
-"""Actions of the fault commands: begin a fault on each target, inject one that is over at once, or
-end all faults of a kind.
-"""
+"""Begin a fault on processes, inject one that is over at once, or end the faults of a kind."""
 
 from __future__ import annotations
 
 import secrets
-import time
-from collections.abc import Callable, Iterable
-from dataclasses import replace
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from typing import Self, TypeVar
 
-from faultline.faults import options, remote, targets
-from faultline.faults.console import Console, NoEffectError, Outcome
-from faultline.faults.registry import REGISTRY, FaultCommands, fault_commands
-from faultline.faults.slow_worker import in_words
-from faultline.faults.targets import Selection, Target
+from faultline.faults import remote
+from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
+from faultline.faults.host.engine import FaultRequest
+from faultline.faults.kind import ANY, FaultCommands, Kind
+from faultline.faults.options import Request
+from faultline.faults.report import A, Report
+from faultline.faults.targets import Target, select
 from provision.connect.contract import Connector
-from provision.connect.hosts import Hosts, divided
-from provision.inventory.model import Host, Inventory
-from provision.inventory.units import Given
-from provision.result import Listener
+from provision.connect.hosts import Hosts, results_or_raise
+from provision.exit_codes import UsageError
+from provision.inventory.model import Host
+from provision.named_inventory import named_hosts
+from provision.result import Result
 
-Measure = Callable[[Connector, Target], dict[str, Any]]
+T = TypeVar("T")
+CommandsOf = Callable[[Target], FaultCommands]
 
 
-def begin(
-    hosts: Hosts,
-    console: Console,
-    kind: str,
-    commands: list[tuple[Target, FaultCommands]],
-    typed_seconds: Given,
-    dry_run: bool,
-    measure_effect: Measure | None = None,
-) -> Outcome:
-    """Begin a fault on each target, and call `measure_effect` for each.
+class Injection(Report[A]):
+    """A fault on the targets of a request. A context manager: it closes its connections.
 
-    A fault without an effect is a failure, unless it ended before the measurement did.
+    Raises UsageError.
     """
-    seconds = options.deadline(typed_seconds, REGISTRY[kind].seconds)
-    orders = {
-        target: remote.order(REGISTRY[kind], target, fault, seconds, secrets.token_hex(3))
-        for target, fault in commands
-    }
-    console.answer |= {"faults": [], "dry_run": dry_run}
-    if dry_run:
-        for target, order in orders.items():
-            console.add("faults", _entry(target, kind, order.id, seconds))
-            console.print(f"{target.label}: would be {order.text} for {seconds:g} s")
-            console.print(f"  would run: {order.apply}\n  and at the end: {order.heal}")
-        return console.finish()
 
-    def work(connector: Connector, target: Target) -> None:
-        remote.begin(connector, target.folder, orders[target])
+    def __init__(self, request: Request, kind: Kind, answer: A) -> None:
+        super().__init__(request.listener, answer)
+        if reason := kind.refusal(request.inventory):
+            raise UsageError(reason)
+        self.targets, seed = select(request, kind.program)
+        self.kind, self.hosts = kind.on(self.targets[0].program), Hosts(request.inventory)
+        if seed is not None:
+            answer["seed"] = seed
+            self.say(f"chosen at random; repeat it with: --random --seed {seed}")
 
-    begun, until = [], time.monotonic() + seconds
-    for target, result in targets.on_each(hosts, orders, work):
-        order = orders[target]
-        if isinstance(result, Exception):
-            console.fail(target.label, result)
-            continue
-        begun.append(target)
-        console.add("faults", _entry(target, kind, order.id, seconds))
-        console.print(f"{target.label}: {order.text} for {seconds:g} s")
-    for target, effect in targets.on_each(hosts, begun, measure_effect) if measure_effect else []:
-        if isinstance(effect, NoEffectError) and time.monotonic() >= until:
-            console.print(
-                f"{target.label}: effect unknown: the deadline came during the measurement"
-            )
-            continue
-        if isinstance(effect, Exception):
-            console.fail(target.label, effect)
-            continue
-        console.add("measured", {"host": target.host.name, "target": target.name} | effect)
-        console.print(f"{target.label}: measured that it could use {in_words(effect)}")
-    if begun:
-        ends = REGISTRY[kind].ends + (f" --process {begun[0].name}" if "-" not in kind else "")
-        ends += f" {begun[0].options}" if len(begun) == 1 else ""
-        console.print(f"ends by itself; sooner with: {ends}")
-        _tell_of_work(hosts, console, begun[0])
-    return console.finish()
+    def __enter__(self) -> Self:
+        return self
 
+    def __exit__(self, *_: object) -> None:
+        self.hosts.close()
 
-def inject_once(
-    hosts: Hosts, console: Console, kind: str, selected: list[Target], dry_run: bool
-) -> Outcome:
-    """Inject a fault that is over at once, so that nothing has to end it."""
-    console.answer |= {"killed": [], "dry_run": dry_run}
-    if dry_run:
-        for target in selected:
-            console.print(f"{target.label}: would be {fault_commands(kind, target).text}")
-        return console.finish()
+    def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
+        """Return the order to a host to begin the fault; with 0 seconds it is over at once."""
+        name = self.kind.id(target.name, secrets.token_hex(3))
+        return FaultRequest(
+            name, self.kind.name, target.name, seconds=seconds, **commands._asdict()
+        )
 
-    def work(connector: Connector, target: Target) -> int:
-        return remote.inject_once(connector, target, kind, fault_commands(kind, target))
+    def each(
+        self, work: Callable[[Connector, Target], T], targets: Iterable[Target]
+    ) -> dict[Target, T]:
+        """Call `work` for each target, hosts in parallel and a host's targets in turn.
 
-    for target, pid in targets.on_each(hosts, selected, work):
-        if isinstance(pid, Exception):
-            console.fail(target.label, pid)
-            continue
-        console.add("killed", {"host": target.host.name, "target": target.name, "pid": pid})
-        text = fault_commands(kind, target).text
-        console.print(f"{target.label}: process {pid} {text}; it is started again")
-    if console.answer["killed"]:
-        _tell_of_work(hosts, console, selected[0])
-    return console.finish()
+        Return the results of the targets that have one, and note the errors of the others.
+        """
+        by_host: dict[Host, list[Target]] = {}
+        for target in targets:
+            by_host.setdefault(target.host, []).append(target)
+
+        def attempt(target: Target) -> tuple[Target, T | Exception]:
+            try:
+                return target, work(self.hosts.connector(target.host), target)
+            except Exception as error:
+                return target, error
+
+        found = self.hosts.each(lambda host: list(map(attempt, by_host[host])), by_host)
+        results = {}
+        for pairs in results_or_raise(found).values():
+            for target, result in pairs:
+                if isinstance(result, Exception):
+                    self.fail(target.label, result)
+                else:
+                    results[target] = result
+        return results
+
+    def tell_of_work(self) -> None:
+        """Tell people, not programs, where the effect on workers shows, or that they are idle."""
+        if not self.listener.is_person or self.targets[0].program != "worker":
+            return
+        if remote.may_count(self.hosts):
+            self.say("see each worker's speed: fab status")
+        else:
+            self.say("no job is running, so workers have nothing to count: fab start-job")
 
 
-def _tell_of_work(hosts: Hosts, console: Console, target: Target) -> None:
-    """Tell people, not programs, where the effect on workers shows, or that these have no job."""
-    if not console.listener.is_person or not target.name.startswith("worker-"):
-        return
-    if may_count(hosts):
-        console.print("see each worker's speed: fab status")
-    else:
-        console.print("no job is running, so workers have nothing to count: fab start-job")
+class LastingInjection(Injection[Begun]):
+    """A fault with a deadline."""
+
+    def __init__(self, request: Request, kind: Kind) -> None:
+        super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
+        self.seconds = request.seconds
+        self.begun: list[Target] = []
+
+    def begin(self, commands: Mapping[Target, FaultCommands]) -> None:
+        orders = {target: self.order(target, one, self.seconds) for target, one in commands.items()}
+        if not (dry_run := self.answer["dry_run"]):
+            self.begun = [*self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)]
+        for target in orders if dry_run else self.begun:
+            order = orders[target]
+            self.answer["faults"].append(entry(order, target.host.name))
+            self.say(f"{target.label}: {'would be ' * dry_run}{order.text} for {self.seconds:g} s")
+            if dry_run:
+                self.say(f"  would run: {order.apply}\n  and at the end: {order.heal}")
+
+    def finish(self) -> Result[Begun]:
+        """Say how to end it sooner, and return the result."""
+        if self.begun:
+            first, *more = self.begun
+            process = f" --process {first.name}" * (self.kind.program == ANY)
+            options = "" if more else f" {first.options}"
+            self.say(f"ends by itself; sooner with: fab {self.kind.ends}{process}{options}")
+            self.tell_of_work()
+        return self.result()
 
 
-def may_count(hosts: Hosts) -> bool:
-    """Return True if a host runs a job, or does not answer and may run one."""
-
-    def jobs(host: Host) -> list[str]:
-        return remote.running_jobs(hosts.connector(host), hosts.inventory.folder(host))
-
-    return any(hosts.each(jobs, hosts.inventory.origins).values())
+def entry(order: FaultRequest, host: str) -> Lasting:
+    return Lasting(
+        id=order.id, fault=order.fault, host=host, target=order.target, seconds_left=order.seconds
+    )
 
 
-def _entry(target: Target, kind: str, fault: str, seconds: float) -> dict[str, Any]:
-    return {
-        "id": fault,
-        "fault": kind,
-        "host": target.host.name,
-        "target": target.name,
-        "seconds_left": seconds,
-    }
+def begin(request: Request, kind: Kind, commands: CommandsOf) -> Result[Begun]:
+    """Begin a fault with a deadline on each target."""
+    with LastingInjection(request, kind) as fault:
+        fault.begin({target: commands(target) for target in fault.targets})
+        return fault.finish()
 
 
-def console_of(listener: Listener, seed: int | None, **answer: Any) -> Console:
-    """Return a console that first prints the seed of a random choice, if there was one."""
-    if seed is None:
-        return Console(listener, **answer)
-    console = Console(listener, seed=seed, **answer)
-    console.print(f"chosen at random; repeat it with: --random --seed {seed}")
-    return console
+def inject_once(request: Request, kind: Kind, commands: CommandsOf) -> Result[Killed]:
+    """Inject a fault that is over at once. Its `before` has to identify the process."""
+    with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
+        orders = {target: fault.order(target, commands(target), 0.0) for target in fault.targets}
+        if request.dry_run:
+            for target, order in orders.items():
+                fault.say(f"{target.label}: would be {order.text}")
+            return fault.result()
+        processes = fault.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
+        for target, process in processes.items():
+            pid = int(process.split()[0])
+            fault.answer["killed"].append(Hit(host=target.host.name, target=target.name, pid=pid))
+            fault.say(f"{target.label}: process {pid} {orders[target].text}; it is started again")
+        if processes:
+            fault.tell_of_work()
+        return fault.result()
 
 
-def end(inventory: Inventory, kind: str, selection: Selection, *, listener: Listener) -> Outcome:
-    """End the faults of a kind on the selected targets, by default on all.
+def end(request: Request, kind: Kind) -> Result[Ended]:
+    """End the faults of a kind and its short forms on the named targets, by default on all."""
+    report = Report(request.listener, Ended(healed=[]))
+    affected, named = named_hosts(request.inventory, "--host", request.host), None
+    if request.process or kind.program != ANY:
+        targets, _ = select(request._replace(all=True), kind.program)
+        affected = list(dict.fromkeys(target.host for target in targets))
+        named = {(target.host.name, target.name) for target in targets}
+    if request.dry_run:
+        report.say(f"would end {kind.name} on {', '.join(host.name for host in affected)}")
+        return report.result()
 
-    `pause` also ends `pause-worker`.
-    """
-    console = Console(listener, healed=[])
-    affected = targets.hosts_named(inventory, selection.host, inventory.hosts)
-    named: set[tuple[str, str]] | None = None
-    if selection.process or "-" in kind:
-        selected, _ = targets.of_kind(inventory, kind, replace(selection, every=True))
-        affected = list(dict.fromkeys(target.host for target in selected))
-        named = {(target.host.name, target.name) for target in selected}
+    def matches(fault: remote.InForce) -> bool:
+        is_named = named is None or (fault["host"], fault["target"]) in named
+        return is_named and fault["fault"] in kind.names
 
-    def matches(fault: dict[str, Any]) -> bool:
-        is_kind = kind in (fault["fault"], fault["fault"].partition("-")[0])
-        return is_kind and (named is None or (fault["host"], fault["target"]) in named)
-
-    with Hosts(inventory) as hosts:
-        ended, _ = end_on(hosts, console, affected, matches)
-    for fault in ended:
-        console.answer["healed"].append(fault["id"])
-        console.print(f"{fault['host']} {fault['target']}: no longer {fault['text']}")
-    if not console.answer["healed"] and not console.code:
-        console.print(f"no {kind} is in force there: nothing to end")
-    return console.finish()
-
-
-def end_on(
-    hosts: Hosts,
-    console: Console,
-    affected: Iterable[Host],
-    matches: Callable[[dict[str, Any]], bool],
-) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """End the faults that match on these hosts. Return those, and the ones still in force."""
-
-    def work(host: Host) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-        connector, folder = hosts.connector(host), hosts.inventory.folder(host)
-        faults = remote.in_force(connector, folder)
-        ids = remote.end(connector, folder, [fault["id"] for fault in faults if matches(fault)])
-        ended = [fault for fault in faults if fault["id"] in ids]
-        return ended, [fault for fault in faults if fault not in ended]
-
-    pairs, failed = divided(hosts.each(work, affected))
-    for name, error in failed.items():
-        console.fail(name, error)
-    ended = [fault for healed, _ in pairs.values() for fault in healed]
-    return ended, [fault for _, remaining in pairs.values() for fault in remaining]
+    with Hosts(request.inventory) as hosts:
+        by_host = report.succeeded(remote.end_matching(hosts, affected, matches))
+    for fault in (fault for ending in by_host.values() for fault in ending.ended):
+        report.answer["healed"].append(fault["id"])
+        report.say(f"{fault['host']} {fault['target']}: no longer {fault['text']}")
+    if not report.answer["healed"] and not report.errors:
+        report.say(f"no {kind.name} is in force there: nothing to end")
+    return report.result()

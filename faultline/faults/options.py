@@ -1,23 +1,35 @@
-"""Options that several fault commands share, with the allowed values."""
+"""The options that fault commands share. Every start of `fab` imports this."""
 
 from __future__ import annotations
 
-import random
+import os
+from typing import NamedTuple
 
-from provision.inventory.units import Given, count, duration
-
-SEEDS = 1 << 32
-#: `--for`, the duration of a fault, and `--every`, the time between two repetitions. Seconds.
-FOR, EVERY = duration(0.1, 86_400), duration(0.5, 86_400)
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Listed, count, duration
+from provision.result import Listener
 
 
-def seed(typed: Given) -> int:
+class Request(NamedTuple):
+    """A call of a fault command: its cluster, its listener, and the options of these names."""
+
+    inventory: Inventory
+    listener: Listener
+    host: Listed = None
+    process: str | None = None
+    worker: Given = None
+    all: bool = False
+    random: bool = False
+    seed: Given = None
+    for_: Given = None
+    dry_run: bool = False
+
+    @property
+    def seconds(self) -> float:
+        """The duration of the fault. Raises UsageError."""
+        return duration(0.1, 86_400).optional("--for", self.for_, 60.0)
+
+
+def seed_of(given: Given) -> int:
     """Return the seed of `--seed`, or a random one. Raises UsageError."""
-    if typed is None:
-        return random.SystemRandom().randrange(SEEDS)
-    return count(0, SEEDS - 1).option("--seed", typed)
-
-
-def deadline(typed: Given, default: float) -> float:
-    """Return the duration of a fault, seconds. Raises UsageError."""
-    return default if typed is None else FOR.option("--for", typed)
+    return count(0, 2**32 - 1).optional("--seed", given, int.from_bytes(os.urandom(4)))

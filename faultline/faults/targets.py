@@ -1,41 +1,25 @@
 """The targets of a fault: supervised processes, by their names in `fab status`.
 
-The default is the first one of the first host. `--host` and `--worker` name one, `--all` takes all
-that match them, and `--random` picks one by a seed, which is printed so that the choice can be
-repeated. Extra workers, which run only while they are needed, have to be named.
+The default is the first one of the first host, or of each host that `--host` names. `--all` takes
+all that match `--host` and `--worker`, and `--random` picks one by a seed that repeats the choice.
+Extra workers, which run only while they are needed, have to be named.
 """
 
 from __future__ import annotations
 
 import random
 import shlex
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, replace
-from typing import TypeVar
+from dataclasses import dataclass
 
-from faultline.faults import options
-from provision.connect.contract import Connector
-from provision.connect.hosts import Hosts, results_or_raise
+from faultline.faults.kind import ANY
+from faultline.faults.options import Request, seed_of
 from provision.exit_codes import UsageError
 from provision.host.layout import EXTRA_WORKERS, program_names
 from provision.host.supervisord.supervision import WORKERS
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
-
-T = TypeVar("T")
-
-
-@dataclass(frozen=True)
-class Selection:
-    """The options that choose targets, as typed."""
-
-    host: str | None = None
-    worker: str | None = None
-    every: bool = False
-    at_random: bool = False
-    seed: str | None = None
-    process: str | None = None
+from provision.named_inventory import named_hosts
 
 
 @dataclass(frozen=True)
@@ -99,107 +83,51 @@ class Target:
         return f"{self.tool('faults.host', 'signal')} {name} {process}{group}"
 
 
-def processes(inventory: Inventory, selection: Selection) -> tuple[list[Target], int | None]:
-    """Return the selected processes of any program, and the seed of a random choice.
+def select(request: Request, program: str) -> tuple[list[Target], int | None]:
+    """Return the targets of a request among a program's processes, and the seed of a random choice.
 
-    `worker` stands for the workers. Without a name it is the user's own program, if there is just
-    one. Raises UsageError.
+    Raises UsageError.
     """
-    hosts = {host: _names(inventory, host) for host in inventory.hosts}
-    names = dict.fromkeys(name for of_host in hosts.values() for name in of_host)
-    own = [program.name for program in inventory.programs]
-    name = selection.process or (own[0] if len(own) == 1 else "")
-    if not name:
-        raise UsageError(f"--process is missing: there are {', '.join(names)}")
-    if name.partition("-")[0] == "worker" and inventory.cluster.counting:
-        number = name.partition("-")[2] or selection.worker
-        return workers(inventory, replace(selection, worker=number))
-    if name not in names:
-        raise UsageError(f"--process {name}: there is none: {nearest(name, names)}")
-    allowed = [host for host in inventory.hosts if name in hosts[host]]
-    selected = hosts_named(inventory, selection.host, allowed)
-    return _choose([Target(inventory, host, name) for host in selected], selection)
-
-
-def _names(inventory: Inventory, host: Host) -> list[str]:
-    return [name.rpartition(":")[2] for name in program_names(inventory, host)]
-
-
-def workers(inventory: Inventory, selection: Selection) -> tuple[list[Target], int | None]:
-    """Return the selected workers, and the seed of a random choice. Raises UsageError."""
-    if not inventory.cluster.counting:
-        return processes(inventory, replace(selection, process="worker"))  # which refuses it
-    every = [
-        Target(inventory, host, f"worker-{number}")
-        for host in hosts_named(inventory, selection.host, inventory.hosts)
-        for number in _numbers(inventory, selection.worker)
-    ]
-    return _choose(every, selection)
-
-
-def of_kind(
-    inventory: Inventory, kind: str, selection: Selection
-) -> tuple[list[Target], int | None]:
-    """Return the selected targets of a fault, and the seed of a random choice.
-
-    The name of a fault may end with its program: kill-worker. Raises UsageError.
-    """
-    name = kind.partition("-")[2]
-    if name == "worker":
-        return workers(inventory, selection)
-    return processes(inventory, replace(selection, process=name) if name else selection)
-
-
-def _choose(matching: list[Target], selection: Selection) -> tuple[list[Target], int | None]:
-    """Return the first target, all, or a random one with its seed. Raises UsageError."""
-    if selection.every and selection.at_random:
+    matching = _matching(request, request.process if program == ANY else program)
+    if request.all and request.random:
         raise UsageError("--all and --random exclude each other: choose one")
-    if selection.seed is not None and not selection.at_random:
+    if request.seed is not None and not request.random:
         raise UsageError("--seed: allowed with --random only")
-    if selection.every:
+    if request.all:
         return matching, None
-    if not selection.at_random:
+    if request.random:
+        seed = seed_of(request.seed)
+        return [random.Random(seed).choice(matching)], seed  # noqa: S311 - not secret
+    if request.host is None:
         return matching[:1], None
-    seed = options.seed(selection.seed)
-    return [random.Random(seed).choice(matching)], seed  # noqa: S311 - to be repeated, not secret
+    return [target for target in matching if target.name == matching[0].name], None
 
 
-def on_each(
-    hosts: Hosts, targets: Iterable[Target], work: Callable[[Connector, Target], T]
-) -> list[tuple[Target, T | Exception]]:
-    """Call `work` for each target, hosts in parallel and a host's targets in turn.
+def _matching(request: Request, name: str | None) -> list[Target]:
+    """Return the processes of a name that match --host and --worker.
 
-    Return each target with its result, or with the exception raised, in the order of hosts.
+    `worker` stands for the workers. No name stands for the user's only program.
     """
-    by_host: dict[Host, list[Target]] = {}
-    for target in targets:
-        by_host.setdefault(target.host, []).append(target)
-
-    def attempt(target: Target) -> tuple[Target, T | Exception]:
-        try:
-            return target, work(hosts.connector(target.host), target)
-        except Exception as error:
-            return target, error
-
-    by_name = hosts.each(lambda host: [attempt(target) for target in by_host[host]], by_host)
-    return [pair for pairs in results_or_raise(by_name).values() for pair in pairs]
-
-
-def hosts_named(inventory: Inventory, name: str | None, allowed: Sequence[Host]) -> list[Host]:
-    if name is None:
-        return list(allowed)
-    try:
-        host = inventory.host(name)
-    except KeyError as error:
-        raise UsageError(f"--host: {error.args[0]}") from None
-    if host not in allowed:
-        raise UsageError(f"--host {name}: allowed are {', '.join(h.name for h in allowed)}")
-    return [host]
-
-
-def _numbers(inventory: Inventory, worker: str | None) -> range:
-    workers = inventory.workers
-    if worker is None:
-        return range(workers.per_host)
-    number = count(0, workers.max_per_host - 1).option("--worker", worker.removeprefix("worker-"))
-    return range(number, number + 1)
+    inventory = request.inventory
+    names = {
+        host: [name.rpartition(":")[2] for name in program_names(inventory, host)]
+        for host in inventory.hosts
+    }
+    known = dict.fromkeys(name for of_host in names.values() for name in of_host)
+    name = name or (inventory.programs[0].name if len(inventory.programs) == 1 else "")
+    if not name:
+        raise UsageError(f"--process is missing: there are {', '.join(known)}")
+    program, _, number = name.partition("-")
+    if program == "worker" and inventory.cluster.counting:
+        hosts, workers = named_hosts(inventory, "--host", request.host), inventory.workers
+        numbers = list(range(workers.per_host))
+        if (worker := number or request.worker) is not None:
+            allowed = count(0, workers.max_per_host - 1)
+            numbers = [allowed.option("--worker", str(worker).removeprefix("worker-"))]
+        return [Target(inventory, host, f"worker-{n}") for host in hosts for n in numbers]
+    if name not in known:
+        raise UsageError(f"--process {name}: there is none: {nearest(name, known)}")
+    hosts = [host for host in inventory.hosts if name in names[host]]
+    return [
+        Target(inventory, h, name) for h in named_hosts(inventory, "--host", request.host, hosts)
+    ]

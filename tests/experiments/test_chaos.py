@@ -16,10 +16,11 @@ from faultline.chaos import scenario
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, judge
 from faultline.chaos.commands import SCENARIOS
 from faultline.chaos.rehearsal import rehearse
-from faultline.chaos.run import Run, targets_hit
-from faultline.chaos.scenario import FAULTS, Scenario, Step
+from faultline.chaos.run import Run
+from faultline.chaos.scenario import Scenario, Step
 from faultline.control.progress_bar import show_activity
 from faultline.control.runs.folder import RUN, RunError, RunFolders
+from faultline.faults.answers import targets_hit
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from faultline.history.recording import History
 from faultline.history.shrinking import shrink
@@ -195,7 +196,7 @@ def test_a_scenario_is_drawn_by_a_seed_and_written_down() -> None:
 
     def draw(seed: int) -> Scenario:
         given = {"seconds": 60.0, "interval": 2.0, "intensity": 2, "seed": seed}
-        return scenario.draw(inventory, "job", list(FAULTS), **given)  # type: ignore[arg-type]
+        return scenario.draw(inventory, "job", list(scenario.faults_of(inventory)), **given)  # type: ignore[arg-type]
 
     assert draw(1) == draw(1) != draw(2)
     assert scenario.load(draw(1).dump(), "x") == draw(1)

@@ -23,11 +23,7 @@ def cluster(shared_cluster: TestCluster) -> Iterator[TestCluster]:
     """Nothing is broken before a test; what a failed one left is ended for the next."""
     yield shared_cluster
     if records(shared_cluster):
-        shared_cluster.fab("restore-worker")
-        shared_cluster.fab("resume-worker")
-        shared_cluster.fab("crash-worker", "--off")
-        shared_cluster.fab("kill-redis", "--off")
-        shared_cluster.fab("start-redis")
+        shared_cluster.fab("heal", "--all")
 
 
 @pytest.fixture

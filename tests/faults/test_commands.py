@@ -10,6 +10,8 @@ import signal
 import subprocess
 import sys
 import time
+from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +19,7 @@ import pytest
 
 import faultline
 from cgroups.detect import hierarchy
-from faultline.faults import commands
-from faultline.faults.crash_worker import POINTS
 from faultline.faults.recorded_faults import history
-from faultline.faults.targets import Selection
-from provision.exit_codes import UsageError
 from tests.faults.worker import Worker, records, timers
 from tests.netns import CHECKOUT, TestCluster, poll
 
@@ -143,6 +141,8 @@ def test_crash_worker_arms_and_disarms(workers: list[Worker]) -> None:
     assert order == {"at": "before-commit", "probability": 0.25, "once": False}
     assert worker.crash_file.owner() == cluster.inventory.worker_user
     poll(lambda: "crash point before-commit is armed" in worker.log, LATE)
+    cluster.fab("crash-worker", "--off", "--dry-run")
+    assert not worker.sound
     cluster.fab("crash-worker", "--off")
     assert worker.sound
     cluster.fab(*arguments, "--for", "1")
@@ -181,47 +181,75 @@ def test_dry_run_changes_nothing(workers: list[Worker], command: str) -> None:
     poll(lambda: not timers(cluster.name), LATE)
 
 
-REFUSED = [
-    ("slow", {"cpu": None}, "by one of --cpu 50"),
-    ("slow", {"to": "50%"}, "by one of --cpu 50"),
-    ("slow", {"cpu": None, "to": "100"}, "--to '100': allowed is a percentage from 1 to 99"),
-    ("slow", {"cpu": "0"}, "from 1 to"),
-    ("slow", {"cpu": "half"}, "from 1 to"),
-    (
-        "plain",
-        {"kind": "pause-worker", "seconds": "0"},
-        "--for '0': allowed is a duration from 100ms to 24h",
-    ),
-    ("plain", {"selection": Selection(worker="2")}, "a whole number from 0 to 1"),
-    ("plain", {"selection": Selection(host="h9")}, 'no host "h9"'),
-    ("crash_worker", {"at": "lunch"}, POINTS[0]),
-    ("crash_worker", {"at": POINTS[0], "probability": "2"}, "from 0 to 1"),
-    ("crash_worker", {"at": POINTS[0], "probability": "0.1", "once": True}, "exclude each other"),
-    ("crash_worker", {"at": POINTS[0], "off": True}, "--off"),
-]
-CRASH = {"at": None, "once": False, "probability": None, "off": False}
-DEFAULTS: dict[str, dict[str, Any]] = {
-    "slow": {"kind": "slow-worker", "cpu": "50", "to": None, "seconds": None},
-    "plain": {"kind": "kill-worker"},
-    "crash_worker": {**CRASH, "seconds": None},
+CPUS = 100 * (os.cpu_count() or 1)
+REFUSED = {
+    "slow-worker": "by one of --cpu 50",
+    "slow-worker --cpu 50 --to 50%": "by one of --cpu 50",
+    "slow-worker --to 100": "--to '100': allowed is a percentage from 1 to 99",
+    f"slow-worker --cpu {CPUS + 1}": f"from 1 to {CPUS}",
+    "pause-worker --for 0": "--for '0': allowed is a duration from 100ms to 24h",
+    "crash-worker --at lunch": "after-claim",
+    "crash-worker --at after-claim --probability 2": "from 0 to 1",
+    "crash-worker --at after-claim --probability 0.1 --once": "exclude each other",
+    "crash-worker --at after-claim --off": "--off",
+    "kill-redis --for 5": "--for: allowed with --every only",
+    "kill-redis --every 0.1": "--every '0.1': allowed is a duration from 500ms",
+    "kill-redis --off --every 2": "--off ends the fault",
+    "kill-redis --host h1,h2": "--host h2: allowed are h1",
+    "wipe-redis --yes --host h9": 'no host "h9"',
 }
 
 
-@pytest.mark.parametrize(("command", "options", "message"), REFUSED)
-def test_wrong_usage_is_refused(
-    cluster: TestCluster, command: str, options: dict[str, Any], message: str
+@pytest.mark.parametrize("line", REFUSED)
+def test_wrong_usage_is_refused(cluster: TestCluster, line: str) -> None:
+    with pytest.raises(faultline.Error, match=re.escape(REFUSED[line])) as refused:
+        faultline.Cluster(cluster.path).run(*line.split())
+    assert refused.value.exit_code == 2
+    assert not records(cluster)
+
+
+def test_a_list_of_hosts_hits_each(workers: list[Worker]) -> None:
+    cluster, python = workers[0].cluster, faultline.Cluster(workers[0].cluster.path)
+    python.pause_worker(host=["h1", "h2"], worker=0, for_=timedelta(minutes=10))
+    assert [worker.stopped for worker in workers] == [True, False, True, False]
+    assert len(cluster.json("resume-worker", "--host", "h1,h2")["healed"]) == 2
+    pids = [workers[1].pid, workers[3].pid]
+    assert [
+        one["pid"] for one in python.kill(process="worker-1", host=("h1", "h2"))["killed"]
+    ] == pids
+
+
+@pytest.mark.parametrize(
+    ("command", "options"),
+    [("slow_worker", {"cpu": 50, "unmeasured": True}), ("crash_worker", {"at": "before-exit"})],
+)
+def test_an_inner_block_cannot_take_the_fault_of_an_outer_one(
+    workers: list[Worker], command: str, options: dict[str, Any]
 ) -> None:
-    given = {"selection": Selection(), "dry_run": False, "as_json": False, **DEFAULTS[command]}
-    with pytest.raises(UsageError, match=re.escape(message)):
-        getattr(commands, command)(str(cluster.path), **{**given, **options})
-    assert not records(cluster)
+    cluster = workers[0].cluster
+    fault = partial(getattr(faultline.Cluster(cluster.path), command), for_=600, **options)
+    with fault(host="h1"):
+        outer = records(cluster)
+        with pytest.raises(faultline.Error, match="h1 worker-0 has this fault from an outer block"):
+            fault(all=True)
+        with fault(host="h2", random=True):
+            assert len(records(cluster)) == 2
+        assert records(cluster) == outer
+    with fault(host="h1"):
+        assert not workers[0].sound
 
 
-def test_wrong_usage_exits_2(cluster: TestCluster) -> None:
-    most = 100 * (os.cpu_count() or 1)
-    said = cluster.fab("slow-worker", "--cpu", str(most + 1), code=2).stderr
-    assert f"from 1 to {most}" in said
-    assert not records(cluster)
+def test_a_block_whose_fault_cannot_be_ended_raises(workers: list[Worker]) -> None:
+    """Given a crash point whose file cannot be removed, as it has become a folder."""
+    python, file = faultline.Cluster(workers[0].cluster.path), workers[0].crash_file
+    fault = python.crash_worker(at="before-exit", for_=600)
+    file.unlink()
+    file.mkdir()
+    try:
+        with pytest.raises(faultline.Error, match=f"h1: crash-worker-.*{file.name}"), fault:
+            pass
+    finally:
+        file.rmdir()
 
 
 def test_heal_ends_one_fault_by_its_id_and_all_of_any_kind(workers: list[Worker]) -> None:

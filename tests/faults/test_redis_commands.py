@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import os
-import re
 from typing import Any
 
 import pytest
 import redis
 
-from faultline.faults import redis_commands
-from faultline.faults.targets import Selection
-from provision.exit_codes import UsageError
 from tests.end_to_end.support import admin
 from tests.faults.worker import records, timers
 from tests.netns import TestCluster, poll
@@ -25,13 +21,6 @@ LATE = 90  # what a loaded machine may add to a deadline, seconds
 def pid(cluster: TestCluster) -> int:
     """0 while it does not run."""
     return cluster.programs("h1").get("redis", 0)
-
-
-def answers(client: redis.Redis) -> bool:
-    try:
-        return bool(client.ping())
-    except redis.ConnectionError:
-        return False
 
 
 def run_id(client: redis.Redis) -> bytes | None:
@@ -57,7 +46,7 @@ def test_killed_again_and_again(cluster: TestCluster) -> None:
     assert len(cluster.json("kill-redis", "--off")["healed"]) == 1
     assert not records(cluster)
     assert not timers(cluster.name)
-    poll(lambda: answers(admin(cluster, "h1")))
+    poll(lambda: run_id(admin(cluster, "h1")))
     assert cluster.json("kill-redis", "--off")["healed"] == []
 
 
@@ -109,26 +98,3 @@ def _users(client: redis.Redis) -> list[list[str]]:
 def _libraries(client: redis.Redis) -> list[dict[bytes, Any]]:
     found = client.function_list()
     return [dict(zip(row[::2], row[1::2], strict=True)) for row in found]
-
-
-@pytest.mark.parametrize(
-    ("command", "options", "message"),
-    [
-        ("kill_redis", {"seconds": "5"}, "--for: allowed with --every only"),
-        ("kill_redis", {"every": "0.1"}, "--every '0.1': allowed is a duration from 500ms"),
-        ("kill_redis", {"off": True, "every": "2"}, "--off ends the fault"),
-        ("kill_redis", {"selection": Selection(host="h2")}, "allowed are h1"),
-        ("wipe_redis", {"selection": Selection(host="h9")}, 'no host "h9"'),
-    ],
-)
-def test_wrong_usage_is_refused(
-    cluster: TestCluster, command: str, options: dict[str, Any], message: str
-) -> None:
-    defaults: dict[str, dict[str, Any]] = {
-        "kill_redis": {"primary": False, "every": None, "off": False, "seconds": None},
-        "wipe_redis": {"yes": True},
-    }
-    given = {"selection": Selection(), "dry_run": False, "as_json": False, **defaults[command]}
-    with pytest.raises(UsageError, match=re.escape(message)):
-        getattr(redis_commands, command)(str(cluster.path), **{**given, **options})
-    assert not records(cluster)

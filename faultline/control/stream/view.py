@@ -16,7 +16,7 @@ from faultline.control.formats import format_size, plural
 from faultline.control.jobs.job_progress import Progress
 from faultline.control.progress_bar import repair_notice
 from faultline.control.runs.seconds import PERCENTILES, merged, percentile
-from faultline.faults.remote import in_force
+from faultline.faults.remote import InForce, in_force
 from wc.jobs.spec import JobSpec
 
 #: Seconds between two checks for faults in force, and between two lines.
@@ -35,7 +35,7 @@ class StreamView:
         self._stream = spec.stream
         self._name, self._notice = spec.name, ""
         self._samples: dict[str, list[dict[str, Any]]] = {}
-        self.faults: list[dict[str, Any]] = []
+        self.faults: list[InForce] = []
 
     def update(self, progress: Progress) -> bool:
         """Take over new samples. Returns True if there were any."""

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from faultline.control.timeline.reading import Timeline
+from faultline.faults.table import KINDS
 
 NAN = float("nan")
 # Colours that also colour-blind people tell apart (Okabe and Ito, 2008).
@@ -127,16 +128,15 @@ MARKS = {
     "alike": Mark("replicas alike", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
-#: Colours by the first word of a kind: `pause`, and also `pause-worker`.
+#: Colours by the effect of a fault, and by the kind of another event.
 BANDS = {
-    "slow": ORANGE,
-    "pause": YELLOW,
-    "crash": BLACK,
-    "partition": PINK,
-    "kill": RED,
-    "stop": RED,
-    "wipe": RED,
-    "redis": RED,
+    "slows": ORANGE,
+    "freezes": YELLOW,
+    "crashes": BLACK,
+    "cuts": PINK,
+    "kills": RED,
+    "stops": RED,
+    "redis-away": RED,
     "backpressure": SKY,
     "witness": RED,
 }
@@ -149,11 +149,11 @@ def mark(event: Mapping[str, Any]) -> Mark:
 
 def colour(kind: str) -> str:
     """Return the colour for the bands of a kind."""
-    return BANDS.get(kind.partition("-")[0], GREY)
+    return BANDS.get(KINDS[kind].effect if kind in KINDS else kind, GREY)
 
 
 def _is_kill(event: Mapping[str, Any]) -> bool:
-    return str(event["kind"]).partition("-")[0] == "kill"
+    return event["kind"] in KINDS and KINDS[event["kind"]].effect == "kills"
 
 
 def kills(timeline: Timeline) -> list[float]:

@@ -53,7 +53,7 @@ function showCharts(allPoints, status) {
     line: {color: band.colour, width: band.began === band.ended ? 1.5 : 0},
     label: {
       text: band.fault,
-      textposition: band.fault === "partition" ? "middle left" : "top left",
+      textposition: FAULTS[band.fault]?.effect === "cuts" ? "middle left" : "top left",
       font: {size: 10},
     },
   }));

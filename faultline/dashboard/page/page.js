@@ -6,8 +6,8 @@ const program = document.documentElement.dataset.program;
 const element = (id) => document.getElementById(id);
 const points = [];
 const FAULT_SECONDS = 60;
-// The commands that end the faults of a process, by those that begin them.
-const ENDS = {pause: "resume", slow: "restore", stop: "start"};
+const FAULTS = JSON.parse(document.documentElement.dataset.faults);
+const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
 
 function make(name, text = "", kind = "") {
   const made = document.createElement(name);
@@ -175,11 +175,10 @@ function processRow(host, name, open) {
   row.open = open;
   const target = `--process ${name} --host ${host}`;
   const buttons = make("div", "", "buttons");
-  buttons.append(button("kill", `kill ${target}`));
-  for (const [begin, end] of Object.entries(ENDS)) {
-    const limit = begin === "slow" ? " --cpu 10" : "";
-    buttons.append(button(begin, `${begin} ${target}${limit} --for ${FAULT_SECONDS}`));
-    buttons.append(button(end, `${end} ${target}`));
+  for (const [begin, kind] of PROCESS_FAULTS) {
+    const words = [begin, target, kind.options, kind.lasts && `--for ${FAULT_SECONDS}`];
+    buttons.append(button(begin, words.filter(Boolean).join(" ")));
+    if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
   }
   buttons.querySelectorAll("button").forEach(label);
   row.append(make("summary"), buttons);
@@ -193,12 +192,11 @@ function showProcess(row, one, faults) {
   const summary = row.querySelector("summary");
   summary.textContent = `${one.name}: ${texts.join(", ")}${again}`;
   summary.className = running && !faults.length ? "" : "bad";
-  // A fault's button gives way to the one that ends it. `pause-worker` is a pause too.
-  const inForce = faults.map((fault) => fault.fault.split("-")[0]);
-  for (const [begin, end] of Object.entries(ENDS)) {
-    const isInForce = inForce.includes(begin);
+  // A fault's button gives way to the one that ends it.
+  for (const [begin, kind] of PROCESS_FAULTS.filter(([, kind]) => kind.ends)) {
+    const isInForce = faults.some((fault) => kind.names.includes(fault.fault));
     row.querySelector(`[data-run^="${begin} "]`).hidden = isInForce;
-    row.querySelector(`[data-run^="${end} "]`).hidden = !isInForce;
+    row.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isInForce;
   }
 }
 
@@ -233,7 +231,7 @@ function counts(status) {
 function showState(status) {
   const equal = status.converged ? "all replicas hold the same" : "the replicas differ";
   const same = status.in_step ? "the replicas are in step" : equal;
-  const paused = status.faults.some((fault) => fault.fault.startsWith("pause"));
+  const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const good = counts(status) ? status.converged || status.in_step : runs;

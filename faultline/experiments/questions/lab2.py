@@ -7,10 +7,8 @@ from functools import partial
 
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
-from faultline.faults.crash_worker import POINTS
+from faultline.faults.kinds.crash import REACHED
 
-#: Crash points of a running job. Others need another commit method, or a worker that stops.
-REACHED = [point for point in POINTS if "increments" not in point and point != "before-exit"]
 #: Time limit for a resumed worker to commit the split that it had, seconds.
 LATE_SECONDS = 20.0
 

@@ -7,21 +7,22 @@ the workers, for their user only. On hosts reached by SSH its port is exempt, bo
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 
+from faultline.faults.kind import FaultCommands
 from faultline.faults.network import stalls
 from faultline.faults.network.rules import Queue, Rule, put, remove
 from faultline.faults.network.topology import Cuts
-from faultline.faults.registry import FaultCommands, fault
 from provision.connect.factory import abilities
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
 
 #: Queue handles are this plus 12 bits of the fault's tag: the kernel uses 0, 1 and 8000 (hex) on.
 HANDLE = 0xE000
+#: A healing script begins with this and the ports of its partition, if that has any.
+PORTS = "# ports:"
 
 
 @dataclass(frozen=True)
@@ -61,8 +62,7 @@ def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     return _hosts(inventory, names)
 
 
-@fault("partition", needs="iptables; --rate htb, --delay htb and netem", ends="fab heal")
-def partition(
+def commands(
     inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str
 ) -> FaultCommands:
     """Return the commands for one of the affected hosts. `tag` has 6 hexadecimal digits."""
@@ -104,10 +104,11 @@ def partition(
         limits += [" ".join(filter(None, (spec.delay, spec.jitter)))] if spec.delay else []
         texts.append(f"{packets} to {_names(receivers)}: {', '.join(limits)}")
     cluster = inventory.cluster.name
+    ports = f"{PORTS} {' '.join(map(str, spec.ports))}\n" if spec.ports else ""
     return FaultCommands(
         text="; ".join(texts),
         apply=put(cluster, name, rules, queue),
-        heal=remove(cluster, name, rules, queue),
+        heal=ports + remove(cluster, name, rules, queue),
     )
 
 
@@ -130,10 +131,10 @@ def _exempt(
     ]
 
 
-def ports_of(text: str) -> tuple[int, ...]:
-    """Return the ports that the text of a fault names."""
-    named = re.search(r"packets of ports? (\d+(, \d+)*)", text)
-    return tuple(map(int, named[1].split(", "))) if named else ()
+def ports_of(heal: str) -> list[int]:
+    """Return the ports that a fault has cut, by its healing script."""
+    first = heal.partition("\n")[0]
+    return list(map(int, first.removeprefix(PORTS).split())) if first.startswith(PORTS) else []
 
 
 def _packets(ports: tuple[int, ...]) -> str:

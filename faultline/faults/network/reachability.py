@@ -92,10 +92,10 @@ def proof(hosts: Hosts, ports: Iterable[int] = ()) -> tuple[dict[str, Row], dict
             return rows, failed
 
 
-def missing(rows: dict[str, Row]) -> list[str]:
-    """Describe the pairs without a connection."""
+def missing(rows: dict[str, Row]) -> list[tuple[str, str]]:
+    """Return a host and a text for each pair without a connection."""
     return [
-        f"{a} does not reach {b}: {reason}"
+        (a, f"does not reach {b}: {reason}")
         for a, reasons in rows.items()
         for b, reason in reasons.items()
         if reason

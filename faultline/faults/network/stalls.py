@@ -5,8 +5,8 @@ Both ends of a cut get a file for it. No other program is affected.
 
 from __future__ import annotations
 
+from faultline.faults.kind import FaultCommands
 from faultline.faults.network.topology import Cuts
-from faultline.faults.registry import FaultCommands
 from provision.connect.factory import abilities
 from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder

@@ -44,22 +44,15 @@ def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
 
 
 def ring(hosts: Sequence[str]) -> Cuts:
-    """Let each host receive from a different majority: itself and its nearest in a ring.
+    """Connect each of three or more hosts with a different majority: Jepsen's majorities ring.
 
-    Each of three hosts receives from the next one only, so every link is down in one direction.
-    Raises ValueError for fewer than three hosts.
+    A host keeps its nearest in a ring, and one opposite if these are too few (a Harary graph). All
+    links work both ways, as connections need. Of three hosts, the second is a bridge.
     """
-    count = len(hosts)
-    if count < 3:
-        raise ValueError("a ring needs at least 3 hosts")
-    nearest = [0, *(sign * step for step in range(1, count) for sign in (1, -1))]
-    offsets = nearest[: count // 2 + 1]
-    received = {
-        (hosts[(index + offset) % count], host)
-        for index, host in enumerate(hosts)
-        for offset in offsets
-    }
-    return frozenset(pairs(hosts)) - received
+    count, half = len(hosts), len(hosts) // 2
+    kept = [(index, index + step) for index in range(count) for step in range(1, half // 2 + 1)]
+    kept += [(index, index + half) for index in range(half + 1) if half % 2]
+    return groups(hosts, [(hosts[a], hosts[b % count]) for a, b in kept])
 
 
 def at_random(hosts: Sequence[str], seed: int) -> Cuts:

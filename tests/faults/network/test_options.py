@@ -45,7 +45,7 @@ REFUSED = [
     ({"links": "h1:h2", "port": "7000"}, "so --port is not allowed"),
     ({"port": "7000,http"}, "--port 'http': allowed is a whole number from 1 to 65535"),
     ({"seed": "4"}, "--seed: allowed with --random only"),
-    ({"at_random": True, "seed": "x"}, "a whole number from 0"),
+    ({"random": True, "seed": "x"}, "a whole number from 0"),
     ({"loss": "0"}, "from 0.01 to 100"),
     ({"loss": "all"}, "from 0.01 to 100"),
     ({"rate": "fast"}, "--rate 'fast': allowed is 1 to 999999 kbit"),
@@ -79,12 +79,11 @@ def test_chosen(inventory: Inventory) -> None:
     """Expect the last host without a shape, the seed returned, and only hosts with a part in it."""
     found, words, seed = parse_partition(inventory, PartitionOptions())
     assert (found.cuts, words, seed) == (topology.isolate(HOSTS, ["h3"]), "--isolate 'h3'", None)
-    assert parse_partition(inventory, PartitionOptions(groups="h1|h2,h3"))[
-        0
-    ].cuts == topology.isolate(HOSTS, ["h1"])
-    found, words, seed = parse_partition(inventory, PartitionOptions(at_random=True))
+    found, *_ = parse_partition(inventory, PartitionOptions(groups="h1|h2,h3"))
+    assert found.cuts == topology.isolate(HOSTS, ["h1"])
+    found, words, seed = parse_partition(inventory, PartitionOptions(random=True))
     assert words == f"--random --seed {seed}"
-    assert parse_partition(inventory, PartitionOptions(at_random=True, seed=str(seed)))[0] == found
+    assert parse_partition(inventory, PartitionOptions(random=True, seed=str(seed)))[0] == found
     parts = {
         "h2": PartitionOptions(one_way="h1:h2"),
         "h2 ": PartitionOptions(one_way="h1:h2", loss="5"),

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import io
-import json
 import os
 import signal
 import socket
 import subprocess
 import time
-from contextlib import redirect_stdout
+from datetime import timedelta
 from itertools import product
 
 import pytest
 
 import faultline
-from faultline.faults.network import commands, topology
-from faultline.faults.network.options import PartitionOptions
+from faultline.faults.network import topology
 from tests.end_to_end.support import inside
 from tests.faults.network.conftest import LATE
 from tests.faults.network.wires import PORT, all_rules, heal, missing, one_way, partition, rules
@@ -32,8 +29,8 @@ def test_a_partition_cuts_what_it_says(cluster: TestCluster) -> None:
     """Given hosts of which each no longer hears one of the others. Expect packets to arrive from
     all but the cut senders, each way for itself, connections where both ways are open, and all
     again after heal."""
-    cuts = topology.ring(HOSTS)
-    answer = partition(cluster, ring=True)
+    cuts = frozenset({("h1", "h2"), ("h2", "h3"), ("h3", "h1")})
+    answer = partition(cluster, one_way=cuts)
     assert {(a, b) for a, b in answer["cuts"]} == cuts
     assert one_way(cluster) == PAIRS - cuts
     dead = {pair for pair in PAIRS if not topology.connected(cuts, *pair)}
@@ -65,7 +62,7 @@ def test_links_cut_workers_from_a_redis_and_nothing_else(cluster: TestCluster) -
 def test_a_port_is_cut_and_nothing_else(cluster: TestCluster) -> None:
     """Given one port cut one way. Expect its packets lost that way, answers from it too, and Redis
     connected. Nobody listens there, and a refusal shows that the host is reached."""
-    answer = partition(cluster, one_way="h1:h2", port=f"{PORT},9")
+    answer = partition(cluster, one_way="h1:h2", port=[PORT, 9])
     assert one_way(cluster) == PAIRS - {("h1", "h2")}
     assert not missing(cluster)
     measured = answer["reachability"]
@@ -159,20 +156,15 @@ def _least_seconds_for(cluster: TestCluster, a: str, b: str, size: int) -> float
 
 def test_delay_works_or_is_refused_whole(cluster: TestCluster) -> None:
     """Expect the delay on a kernel with netem; elsewhere exit 1, the reason, and nothing begun."""
-    with redirect_stdout(io.StringIO()) as out:
-        code = commands.partition(
-            str(cluster.path),
-            PartitionOptions(one_way="h1:h2", delay="100ms", jitter="1ms"),
-            seconds=None,
-            dry_run=False,
-            as_json=True,
-        )
-    if code == 0:
+    try:
+        partition(cluster, one_way="h1:h2", delay=timedelta(milliseconds=100), jitter="1ms")
+    except faultline.Error as error:
+        answer = error.answer
+    else:
         assert _seconds_for(cluster, "h1", "h2", 1) > 0.08
         assert _least_seconds_for(cluster, "h1", "h3", 1) < 0.08
         heal(cluster)
         return
-    answer = json.loads(out.getvalue())
     assert "no netem" in answer["errors"][0]["error"]
     assert answer["faults"] == []
     assert not records(cluster)
@@ -244,6 +236,11 @@ def test_with_in_python_heals_at_the_end(cluster: TestCluster) -> None:
     with pytest.raises(ZeroDivisionError):
         fail_while_cut()
     assert records(cluster) == []
+    # If an outer block still cuts links; expect the inner one to end its own without an error
+    with python.partition(groups=[["h1"], ["h2", "h3"]], unmeasured=True, for_="10m"):
+        with python.partition(one_way=[("h2", "h3")], unmeasured=True, for_="10m"):
+            assert one_way(cluster) == {("h3", "h2")}
+        assert one_way(cluster) == {("h2", "h3"), ("h3", "h2")}
     # If the deadline comes before the block's end; expect to be told
     with pytest.raises(faultline.Error, match="ended by itself after 1 s"):  # noqa: SIM117
         with python.partition(isolate="h3", for_=1):

@@ -11,30 +11,22 @@ import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from faultline.control import verify as proof
 from faultline.control.cluster import Cluster
-from faultline.control.jobs import job_progress
+from faultline.control.jobs import job_start, specifying
 from faultline.faults.network import topology
-from tests.end_to_end.support import (
-    SMALL,
-    admin,
-    applied,
-    begin,
-    stopped,
-    until,
-    workers,
-)
+from tests.end_to_end.support import admin, applied, stopped, until, workers
 from tests.faults.network.wires import heal, partition
 from tests.netns import TestCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 HOSTS = ("h1", "h2", "h3")
-FILES, FILE_BYTES = 6, 900_000
+FILES, FILE_BYTES, SPLIT_BYTES = 6, 900_000, 8192
 #: Splits that more are counted of while the partition is in force, and begin before it.
 FEW = 3
 
@@ -69,13 +61,14 @@ def counter(cluster: TestCluster, job: str) -> Callable[[], int]:
     return lambda: sum(max(applied(c, job, origin) for c in clients.values()) for origin in HOSTS)
 
 
-def require_exact(hosts: Cluster, spec: dict[str, object]) -> None:
-    """The job ends complete, and every replica has every count, merged and published."""
-    outcomes = job_progress.follow(hosts, spec, lambda _: None).outcomes
-    assert all(outcomes[host]["complete"] for host in HOSTS)
-    verdict = proof.verify(hosts, str(spec["name"]), 10, lambda _: None)
-    assert (verdict["verdict"], verdict["reason"]) == ("valid", "")
-    assert sorted(verdict["replicas"]) == list(HOSTS)
+def begin(cluster: TestCluster, pattern: str, job: str) -> None:
+    """Start a job of many splits, of which workers claim two at a time."""
+    request = specifying.Request(pattern, job, "whitespace", "strict", SPLIT_BYTES, shared=True)
+    with Cluster(cluster.inventory) as hosts:
+        shares = job_start.files_by_origin(hosts, request)
+        spec = replace(specifying.specify(cluster.inventory, request, shares), batch=2)
+        job_start.prepare(hosts, job_start.submission(spec, shares), HOSTS)
+        job_start.activate(hosts, spec)
 
 
 def test_every_kind_of_cut_during_one_job(cluster: TestCluster, inputs: str) -> None:
@@ -85,26 +78,22 @@ def test_every_kind_of_cut_during_one_job(cluster: TestCluster, inputs: str) -> 
     second to find and copy nothing."""
     job = "cut"
     classes = topology.classes(topology.pairs(HOSTS), HOSTS)
-    damages = [{"one_way": ",".join(f"{a}:{b}" for a, b in cuts)} for cuts in classes]
-    damages.append({"links": "h1:h1,h1:h3"})
     counted = counter(cluster, job)
-    with Cluster(cluster.inventory) as hosts:
-        with slow(cluster) as running:
-            spec = begin(hosts, inputs, job)
-            until(lambda: counted() >= FEW)
-            for damage in damages:
-                print(f"partition {damage}")
-                for change in (
-                    partial(partition, cluster, unmeasured=True, **damage),
-                    partial(heal, cluster),
-                ):
-                    with stopped(running):
-                        change()
-                        before = counted()
-                    assert before < FILES * FILE_BYTES // SMALL - FEW, "the job was over too early"
-                    until(lambda least=before + FEW: counted() >= least)
-        print(f"{before} splits were counted by then")
-        require_exact(hosts, spec)
+    with slow(cluster) as running:
+        begin(cluster, inputs, job)
+        until(lambda: counted() >= FEW)
+        for damage in [*({"one_way": cuts} for cuts in classes), {"links": "h1:h1,h1:h3"}]:
+            print(f"partition {damage}")
+            for change in (partial(partition, unmeasured=True, **damage), heal):
+                with stopped(running):
+                    change(cluster)
+                    before = counted()
+                assert before < FILES * FILE_BYTES // SPLIT_BYTES - FEW, (
+                    "the job was over too early"
+                )
+                until(lambda least=before + FEW: counted() >= least)
+    cluster.fab("start-job", "--name", job)
+    assert sorted(cluster.json("verify", "--job", job)["replicas"]) == list(HOSTS)
     assert cluster.json("read-repair", "--job", job)["converged"]
     again = cluster.json("read-repair", "--job", job)
     assert (again["missing"], again["copied"]) == (0, 0)

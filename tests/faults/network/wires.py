@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import io
-import json
 import secrets
 import select
 import socket
-from contextlib import redirect_stdout
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
-from faultline.faults.network import commands
-from faultline.faults.network.options import PartitionOptions
-from faultline.faults.network.reachability import matrix, reached_by_host
+import pytest
+
+import faultline
+from faultline.faults.network.reachability import matrix
 from provision.connect.hosts import Hosts
 from tests.end_to_end.support import inside
 from tests.netns import TestCluster
@@ -64,16 +64,12 @@ def _arrived(cluster: TestCluster) -> set[tuple[str, str]]:
             opened.close()
 
 
-def connections(cluster: TestCluster, seconds: float = 0.5) -> dict[str, dict[str, bool]]:
-    """{from: {to: bool}}, by the workers' user."""
-    with Hosts(cluster.inventory) as hosts:
-        rows, failed = matrix(hosts, seconds)
-    assert not failed
-    return reached_by_host(rows)
-
-
 def missing(cluster: TestCluster) -> set[tuple[str, str]]:
-    return {(a, b) for a, row in connections(cluster).items() for b, yes in row.items() if not yes}
+    """The (from, to) without a connection, for the workers' user."""
+    with Hosts(cluster.inventory) as hosts:
+        rows, failed = matrix(hosts, 0.5)
+    assert not failed
+    return {(a, b) for a, row in rows.items() for b, reason in row.items() if reason}
 
 
 def rules(cluster: TestCluster, host: str) -> str:
@@ -87,24 +83,18 @@ def all_rules(cluster: TestCluster) -> dict[str, str]:
 
 
 def partition(cluster: TestCluster, code: int = 0, **shape: Any) -> dict[str, Any]:
-    """`fab partition --json`, without the time that a process takes to start. Unless the test says
-    otherwise it is in force for longer than any test takes."""
-    seconds, unmeasured = shape.pop("seconds", "600"), shape.pop("unmeasured", False)
-    with redirect_stdout(io.StringIO()) as out:
-        found = commands.partition(
-            str(cluster.path),
-            PartitionOptions(**shape),
-            seconds=seconds,
-            dry_run=False,
-            as_json=True,
-            unmeasured=unmeasured,
-        )
-    assert found == code, out.getvalue()
-    return dict(json.loads(out.getvalue()))
+    """Begin a partition that is in force for longer than any test takes."""
+    return _answer(partial(faultline.Cluster(cluster.path).partition, for_=600, **shape), code)
 
 
 def heal(cluster: TestCluster, only: str | None = None, code: int = 0) -> dict[str, Any]:
-    with redirect_stdout(io.StringIO()) as out:
-        found = commands.heal(str(cluster.path), only=only, as_json=True)
-    assert found == code, out.getvalue()
-    return dict(json.loads(out.getvalue()))
+    return _answer(partial(faultline.Cluster(cluster.path).heal, only=only), code)
+
+
+def _answer(command: Callable[[], Any], code: int) -> dict[str, Any]:
+    if not code:
+        return dict(command())
+    with pytest.raises(faultline.Error) as failed:
+        command()
+    assert failed.value.exit_code == code
+    return failed.value.answer

@@ -93,4 +93,4 @@ def test_chaos_draws_only_what_can_be_done(place: Place) -> None:
     drawn = scenario.draw(
         place(), "job", ["partition"], seconds=99, interval=1, intensity=1, seed=1
     )
-    assert {step.words[1] for step in drawn.steps} == {"--isolate", "--ring"}
+    assert {step.words[1] for step in drawn.steps} == {"--isolate", "--one-way", "--groups"}

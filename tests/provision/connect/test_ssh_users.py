@@ -184,7 +184,7 @@ def test_destroy_ends_faults_or_says_which_it_could_not(provisioned: TestCluster
     host. Expect that said, and its record kept, without which nobody could end it."""
     group = Worker(provisioned, "h1", 0).group
     provisioned.fab("slow-worker", "--unmeasured", "--cpu", "20", "--for", "3600")
-    partition(provisioned, isolate="h2", seconds="3600")
+    partition(provisioned, isolate="h2", for_=3600)
     (record,) = (provisioned.folder("h2") / "run/faults").glob("*.json")
     whole = record.read_text()
     record.write_text(json.dumps(json.loads(whole) | {"heal": "echo no way >&2; exit 3"}))

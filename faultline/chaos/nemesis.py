@@ -1,0 +1,111 @@
+"""The nemesis runs the steps of a scenario, and records whether each took effect."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from faultline.chaos.leftovers import reason
+from faultline.chaos.scenario import Step
+from faultline.core_cluster import CoreCluster
+from faultline.faults.answers import targets_hit
+from faultline.faults.kind import Kind, Strike
+from faultline.faults.table import KINDS
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
+from faultline.history.recording import History
+from faultline.tasks.command import Error
+from provision.connect.hosts import Hosts, divided
+from provision.inventory.model import Inventory
+
+
+class _Armed(NamedTuple):
+    """A fault that may strike later. Its operation is recorded when ``record`` closes."""
+
+    kind: Kind
+    targets: set[tuple[str, str]]
+    earlier: dict[str, set[Strike]]
+    operation: Operation
+    record: ExitStack
+
+
+@dataclass
+class Nemesis:
+    """``over`` is set when the run ends; ``show`` displays the progress."""
+
+    cluster: CoreCluster
+    inventory: Inventory
+    history: History
+    over: threading.Event
+    show: Callable[[str], None]
+    _armed: list[_Armed] = field(default_factory=list)
+
+    def take(self, step: Step) -> None:
+        """Wait for the time of a step, and run it."""
+        is_over = self.over.wait(max(0.0, step.at - self.history.now()))
+        kind = None if step.is_end else KINDS[step.words[0]]
+        with ExitStack() as record:
+            name = kind.name if kind else "heal"
+            operation = record.enter_context(self.history.operation("nemesis", name, step.run))
+            if is_over:
+                operation.value = {"forgets": [], "error": "the run ended before"}
+                operation.result = FAIL
+                return
+            self.show(f"{self.history.now():.0f} s: {step.run}")
+            earlier = self._strikes(kind) if kind else {}
+            hits = self._run(step, kind, operation)
+            if kind and kind.strikes and hits:
+                targets = {(hit["host"], hit["target"]) for hit in hits}
+                self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
+
+    def finish(self) -> None:
+        """Record which armed faults have struck, once all are healed."""
+        strikes = {kind: self._strikes(kind) for kind in {armed.kind for armed in self._armed}}
+        for kind, targets, earlier, operation, record in reversed(self._armed):
+            now = strikes[kind]
+            known = {host for host, _ in targets if host in earlier and host in now}
+            own = {
+                (host, strike)
+                for host in known
+                for strike in now[host] - earlier[host]
+                if (host, strike.target) in targets
+            }
+            for host, strike in own:  # it is not that of an earlier fault too
+                now[host].remove(strike)
+            if not own and known == {host for host, _ in targets}:
+                operation.result, operation.value["error"] = FAIL, "it was armed, and never fired"
+            elif not own:
+                operation.result, operation.value["error"] = UNKNOWN, "its host did not answer"
+            record.close()
+
+    def _strikes(self, kind: Kind) -> dict[str, set[Strike]]:
+        """Return the strikes of a kind so far, by each host that answers."""
+        if not (strikes := kind.strikes):
+            return {}
+        with Hosts(self.inventory) as hosts:
+            found = hosts.each(lambda h: strikes(hosts.connector(h), self.inventory.folder(h)))
+        return divided(found)[0]
+
+    def _run(self, step: Step, kind: Kind | None, operation: Operation) -> list[dict[str, Any]]:
+        """Run a step's command, note its outcome, and return the targets that it hit."""
+        # If the command fails halfway, it may have hit any host.
+        everyone = [host.name for host in self.inventory.hosts]
+        operation.result, operation.value = UNKNOWN, {"forgets": everyone}
+        try:
+            answer = self.cluster.run(*step.words, codes=(0, 1))
+        except Error as error:
+            operation.value["error"] = reason(error.answer) or str(error)
+            return []
+        hits = targets_hit(answer)
+        operation.result = OK
+        if self.inventory.redis.replication != "wait":  # there any later primary may lack writes
+            loses_data = kind and kind.loses_data
+            forgets = {hit["host"] for hit in hits if loses_data and hit["target"] == "redis"}
+            lasts = max((float(hit.get("seconds_left", 0)) for hit in hits), default=0.0)
+            until = round(self.history.now() + lasts, 3)
+            operation.value = {"forgets": sorted(forgets), "until": until}
+        if kind and not hits:
+            operation.result, operation.value["error"] = FAIL, reason(answer) or "it had no effect"
+        return hits

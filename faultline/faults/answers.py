@@ -1,0 +1,96 @@
+"""The answers of fault commands, as `--json` prints them and `faultline.Cluster` returns them."""
+
+from collections.abc import Mapping
+from typing import Any, NotRequired, TypedDict
+
+
+class Failure(TypedDict):
+    target: str  # "h1", or "h1 worker-0"
+    error: str
+
+
+class Hit(TypedDict):
+    host: str
+    target: str
+    pid: int
+
+
+class Lasting(TypedDict):
+    id: str
+    fault: str
+    host: str
+    target: str
+    seconds_left: float
+    text: NotRequired[str]
+
+
+class Measured(TypedDict):
+    """The CPU time that a limited process can get, in percent of one core."""
+
+    host: str
+    target: str
+    percent: float
+    worker_percent: float
+    seconds: float
+    limit: float | None
+    throttled: int
+
+
+class Gone(TypedDict):
+    id: str
+    host: str
+
+
+class Answer(TypedDict, total=False):
+    errors: list[Failure]
+    seed: int
+
+
+class Killed(Answer):
+    killed: list[Hit]
+    dry_run: bool
+
+
+class Wiped(Answer):
+    wiped: list[Hit]
+    dry_run: bool
+
+
+class Begun(Answer):
+    faults: list[Lasting]
+    dry_run: bool
+    measured: NotRequired[list[Measured]]
+
+
+class Partitioned(Begun):
+    id: str
+    seconds: float
+    cuts: list[tuple[str, str]]
+    links: list[tuple[str, str]]
+    firewall: bool
+    reachability: NotRequired[dict[str, dict[str, bool]]]
+
+
+class Ended(Answer):
+    healed: list[str]
+
+
+class Healed(Answer):
+    """``not_healed`` names the hosts on which a fault may be left."""
+
+    healed: list[Gone]
+    not_healed: NotRequired[list[str]]
+    reachability: NotRequired[dict[str, dict[str, bool]]]
+    reachable: NotRequired[bool]
+    job: NotRequired[str]
+    missing: NotRequired[dict[str, int]]
+    needs_repair: NotRequired[bool]
+
+
+def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the targets that a command has broken, by any of these answers."""
+    if answer.get("dry_run"):
+        return []
+    failed = {error["target"] for error in answer.get("errors", ())}
+    hits = [*answer.get("killed", ()), *answer.get("faults", ()), *answer.get("wiped", ())]
+    return [hit for hit in hits if not failed & {hit["host"], f"{hit['host']} {hit['target']}"}]

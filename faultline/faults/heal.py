@@ -1,0 +1,68 @@
+"""End faults of any kind, and prove that all hosts connect again."""
+
+from __future__ import annotations
+
+from faultline.faults import remote
+from faultline.faults.answers import Gone, Healed
+from faultline.faults.kind import LINKS
+from faultline.faults.network import reachability
+from faultline.faults.network.partition import ports_of
+from faultline.faults.report import NoEffectError, Report
+from faultline.faults.table import KINDS
+from provision.connect.hosts import Hosts
+from provision.exit_codes import UsageError
+from provision.inventory.model import Inventory
+from provision.result import Listener
+
+CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
+
+
+def end_and_prove(
+    inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
+) -> Report[Healed]:
+    """End the faults with these IDs; without any, all partitions, or ``every`` fault."""
+    for name in ids:
+        if not any(kind.owns(name) for kind in KINDS.values()):
+            raise UsageError(f"--only {name!r}: an id as `fab status` shows it: partition-1a2b3c")
+    if ids and every:
+        raise UsageError("--only and --all exclude each other: choose one")
+    report = Report(listener, Healed(healed=[]))
+
+    def matches(fault: remote.InForce) -> bool:
+        return fault["id"] in ids if ids else every or fault["fault"] in CUTS
+
+    with Hosts(inventory) as hosts:
+        by_host = report.succeeded(remote.end_matching(hosts, inventory.hosts, matches))
+        ended = [fault for ending in by_host.values() for fault in ending.ended]
+        left = {f["id"] for ending in by_host.values() for f in ending.left if f["fault"] in CUTS}
+        for fault in ended:
+            report.answer["healed"].append(Gone(id=fault["id"], host=fault["host"]))
+            report.say(f"{fault['host']}: ended {fault['id']}: {fault['text']}")
+        if failed := [host.name for host in inventory.hosts if host.name not in by_host]:
+            report.answer["not_healed"] = failed
+        if not ended:
+            where = f" on the hosts that answer (not {', '.join(failed)})" if failed else ""
+            none = "no fault is" if every else "no partition is"
+            report.say(
+                f"{','.join(ids) + ' is not' if ids else none} in force{where}: nothing to end"
+            )
+        if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
+            ports = {inventory.redis.port, *(port for f in ended for port in ports_of(f["heal"]))}
+            _prove(hosts, report, sorted(ports), sorted(left))
+    return report
+
+
+def _prove(hosts: Hosts, report: Report[Healed], ports: list[int], left: list[str]) -> None:
+    """Measure the links. While partitions are ``left``, do not wait until all hosts connect."""
+    rows, failed = (reachability.matrix if left else reachability.proof)(hosts, ports=ports)
+    report.succeeded(failed)
+    report.answer["reachability"] = reachability.reached_by_host(rows)
+    for line in reachability.matrix_lines(rows):
+        report.say(line)
+    for host, reason in (missing := reachability.missing(rows)):
+        report.fail(host, NoEffectError(reason))
+    report.answer["reachable"] = not (missing or failed)
+    if left:
+        report.say(f"still in force: {', '.join(left)}")
+    if report.answer["reachable"]:
+        report.say("every host reaches every other")

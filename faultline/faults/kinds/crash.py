@@ -1,0 +1,90 @@
+"""crash-worker: makes a worker die at a crash point, a named place of its code.
+
+The worker reads a file with the point at its start and at SIGUSR1. The file is written as the
+worker's user: root must not write where another user could have put a link.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from random import Random
+
+from faultline.faults.actions import begin, end
+from faultline.faults.answers import Begun, Ended
+from faultline.faults.kind import FaultCommands, Kind, Strike, aside
+from faultline.faults.options import Request
+from faultline.faults.remote import ANSWER_SECONDS
+from faultline.faults.targets import Target
+from provision.connect.contract import Connector, run_as
+from provision.exit_codes import UsageError
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Typed, one_of, share
+from provision.result import Result
+
+POINTS = (
+    "after-claim",
+    "while-counting",
+    "before-commit",
+    "between-increments",
+    "after-increments",
+    "between-commits",
+    "after-first-ack",
+    "before-ack-handled",
+    "before-exit",
+)
+#: The points that every job reaches. Others need another commit method, or a worker that stops.
+REACHED = [
+    at for at in POINTS if at not in ("between-increments", "after-increments", "before-exit")
+]
+
+
+def _draw(rng: Random, _: Inventory) -> str:
+    at = rng.choice(POINTS)
+    return f"--at {at if at in REACHED else aside(rng).choice(REACHED)}"
+
+
+def _strikes(connector: Connector, folder: str) -> set[Strike]:
+    """Return the lines that workers have logged before they died (wc/worker/crash_points.py)."""
+    command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
+    lines = connector.run(command, timeout=ANSWER_SECONDS).stdout.splitlines()
+    return {Strike(line.partition(".")[0], line.partition(":")[2]) for line in lines}
+
+
+CRASH_WORKER = Kind(
+    "crash-worker", "crashes", "worker", ends="crash-worker --off", lasts=True, drawn_as="crash",
+    draw=_draw, strikes=_strikes,
+)  # fmt: skip
+
+
+def crash_worker(
+    request: Request, *, at: Typed, once: bool, probability: Given, off: bool
+) -> Result[Begun | Ended]:
+    if off:
+        if at or once or probability is not None:
+            raise UsageError("--off ends the fault: allowed with --host and --worker only")
+        return end(request, CRASH_WORKER)
+    if at is None:
+        raise UsageError(f"--at is missing: allowed is one of {', '.join(POINTS)}")
+    point = one_of(*POINTS).option("--at", at)
+    if once and probability is not None:
+        raise UsageError("--once and --probability exclude each other: choose one")
+    chance, once = share().optional("--probability", probability, 1.0), probability is None
+    return begin(request, CRASH_WORKER, lambda target: _commands(target, point, chance, once))
+
+
+def _commands(target: Target, at: str, probability: float, once: bool) -> FaultCommands:
+    path = f"{target.folder}/crash/{target.name}.json"
+    point = json.dumps({"at": at, "probability": probability, "once": once})
+    write = f"printf '%s\\n' {shlex.quote(point)} >{path}.new && mv -fT {path}.new {path}"
+    user = target.inventory.worker_user
+    # A worker that does not run now reads the file when it starts.
+    signal = f'process=$({target.process} 2>/dev/null) && kill -USR1 "${{process% *}}" || :'
+    frequency = (
+        "once" if once else "every time" if probability == 1 else f"with chance {probability:g}"
+    )
+    return FaultCommands(
+        text=f"set to crash {frequency} at {at}",
+        apply=f"{run_as(user)}sh -c {shlex.quote(write)} && {{ {signal}; }}",
+        heal=f"rm -f {path} && {{ {signal}; }}",
+    )

@@ -1,0 +1,133 @@
+"""partition: cuts or slows links. It begins on all its hosts, each with a deadline of its own, or
+on none."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from itertools import product
+from random import Random
+
+from faultline.faults import remote
+from faultline.faults.actions import entry
+from faultline.faults.answers import Partitioned
+from faultline.faults.host.engine import FaultRequest
+from faultline.faults.kind import LINKS, Kind, aside
+from faultline.faults.network import reachability, stalls
+from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
+from faultline.faults.network.partition import PartitionSpec, affected_hosts, commands
+from faultline.faults.network.topology import connected, pairs
+from faultline.faults.options import Request
+from faultline.faults.report import NoEffectError, Report
+from provision.connect.factory import abilities
+from provision.connect.hosts import Hosts
+from provision.inventory.model import Host, Inventory
+from provision.result import Result
+
+#: A link is cut if no connection is made within this time, seconds.
+CONNECT_TIMEOUT = 0.6
+
+
+def _draw(rng: Random, inventory: Inventory) -> str:
+    names = [host.name for host in inventory.hosts]
+    host, further = rng.choice(names), aside(rng)
+    others = further.sample([name for name in names if name != host], len(names) - 1)
+    # The host is a bridge between two halves of the others. A ring of three is that, too.
+    left, right = (",".join([host, *others[side::2]]) for side in (0, 1))
+    shapes = [f"--one-way {host}:{others[0]}", f"--groups '{left}|{right}'", "--ring"]
+    of_packets = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
+    return rng.choice((f"--isolate {host}", further.choice(shapes[: len(others)]), *of_packets))
+
+
+PARTITION = Kind(
+    "partition", "cuts", LINKS, ends="heal", lasts=True, refusal=refusal, drawn_as="partition",
+    draw=_draw,
+)  # fmt: skip
+
+
+def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Result[Partitioned]:
+    inventory, dry_run = request.inventory, request.dry_run
+    spec, command, seed = parse_partition(inventory, shape)
+    seconds, tag, firewall = (
+        request.seconds,
+        secrets.token_hex(3),
+        abilities(inventory).has_firewall,
+    )
+    name = PARTITION.id(tag)
+    # The target is the fault itself, so another partition adds to it and replaces nothing.
+    orders = {
+        host: FaultRequest(
+            name, PARTITION.name, name, seconds=seconds,
+            **commands(inventory, host, spec, name, tag)._asdict(),
+        )
+        for host in affected_hosts(inventory, spec)
+    }  # fmt: skip
+    answer = Partitioned(
+        id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
+        faults=[], firewall=firewall,
+    )  # fmt: skip
+    if seed is not None:
+        answer["seed"] = seed
+    report = Report(request.listener, answer)
+    report.say(f"{command}: {'would be ' * dry_run}{name}, for {seconds:g} s")
+    if not firewall:
+        report.say(stalls.NOTE)
+    if dry_run:
+        for host, order in orders.items():
+            report.say(f"{host.name}: would be: {order.text}\n  would run:\n{order.apply}")
+            report.say(f"  and at the end:\n{order.heal}")
+        return report.result()
+    until = time.monotonic() + seconds
+    with Hosts(inventory) as hosts:
+        if not _begin(hosts, orders, report):
+            return report.result()
+        if spec.dead and not unmeasured:
+            _measure(hosts, spec, report, until)
+        may_drift = spec.dead and len(inventory.replicas) > 1
+        if may_drift and request.listener.is_person and remote.may_count(hosts):
+            report.say("a job is running; see what each replica misses: fab status --watch")
+    report.say(f"ends by itself; sooner with: fab heal, or fab heal --only {name}")
+    return report.result()
+
+
+def _begin(hosts: Hosts, orders: dict[Host, FaultRequest], report: Report[Partitioned]) -> bool:
+    """Begin a partition on all its hosts. If one refuses, end it on all and return False."""
+
+    def work(host: Host) -> None:
+        remote.begin(hosts.connector(host), hosts.inventory.folder(host), orders[host])
+
+    if len(report.succeeded(hosts.each(work, orders))) < len(orders):
+        report.say("a host refused the partition, so it is removed from all")
+        name = report.answer["id"]
+        report.succeeded(remote.end_matching(hosts, orders, lambda fault: fault["id"] == name))
+        return False
+    for host, order in orders.items():
+        report.answer["faults"].append(entry(order, host.name) | {"text": order.text})
+        report.say(f"{host.name}: {order.text}")
+    return True
+
+
+def _measure(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned], until: float) -> None:
+    """Measure which host reaches which. A connection that should be impossible is a failure.
+
+    After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.
+    """
+    inventory = hosts.inventory
+    ports = spec.ports or (inventory.redis.port,)
+    rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, ports)
+    report.succeeded(failed)
+    report.answer["reachability"] = reachability.reached_by_host(rows)
+    who = "host's workers reach" if inventory.cluster.counting else "host reaches"
+    how = "measured, " if abilities(inventory).has_firewall else ""
+    report.say(f"{how}which {who} which host:")
+    for line in reachability.matrix_lines(rows):
+        report.say(f"  {line}")
+    if time.monotonic() >= until:
+        report.say("effect unknown: the deadline came during the measurement")
+        return
+    names = [host.name for host in inventory.hosts]
+    broken = {pair for pair in pairs(names) if not connected(spec.cuts, *pair)} | spec.links
+    for (a, b), port in product(sorted(broken), ports):
+        name = reachability.column(inventory, b, port)
+        if rows.get(a, {}).get(name, "not measured") == "":
+            report.fail(a, NoEffectError(f"still reaches {name}: the cut has no effect"))

@@ -1,0 +1,25 @@
+"""pause: SIGSTOP until a deadline."""
+
+from __future__ import annotations
+
+from faultline.faults.actions import begin
+from faultline.faults.answers import Begun
+from faultline.faults.kind import FaultCommands, Kind
+from faultline.faults.options import Request
+from faultline.faults.targets import Target
+from provision.result import Result
+
+PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, drawn_as="pause")
+PAUSE_WORKER = PAUSE.short("pause-worker", "worker", ends="resume-worker", drawn_as="pause")
+
+
+def pause(request: Request, kind: Kind) -> Result[Begun]:
+    def commands(target: Target) -> FaultCommands:
+        return FaultCommands(
+            text="stopped by SIGSTOP",
+            before=target.process,
+            apply=target.signal("STOP", "$FAULT_BEFORE"),
+            heal=target.signal("CONT", "$FAULT_BEFORE"),
+        )
+
+    return begin(request, kind, commands)

@@ -1,0 +1,91 @@
+"""wipe-redis: a Redis is killed, and returns without its files."""
+
+from __future__ import annotations
+
+from faultline.faults import remote
+from faultline.faults.actions import Injection
+from faultline.faults.answers import Hit, Wiped
+from faultline.faults.kind import FaultCommands, Kind
+from faultline.faults.options import Request
+from faultline.faults.targets import Target
+from provision.connect.contract import Connector, run_as
+from provision.host import server_commands
+from provision.result import Result
+
+WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
+#: If a wipe is interrupted, its timer kills the stopped Redis after this time, seconds.
+WIPE_SECONDS = 60.0
+#: Time limit for a wiped Redis to answer and to load its functions, seconds.
+READY_SECONDS = 30
+
+
+def wipe_redis(request: Request, *, yes: bool) -> Result[Wiped]:
+    with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
+        orders = {one: fault.order(one, _commands(one), WIPE_SECONDS) for one in fault.targets}
+        lost = f"All that it holds is lost, on disk too. {_recovery_source(fault.targets)}."
+        if request.dry_run:
+            for target, order in orders.items():
+                fault.say(f"{target.label}: would be {order.text}. {lost}")
+                fault.say(f"  would run: {order.apply}")
+            return fault.result()
+        if not yes:
+            names = " and ".join(target.host.name for target in orders)
+            request.listener.confirm("wipe-redis", f"Wipe the Redis of {names}? {lost}")
+
+        def wipe(connector: Connector, target: Target) -> int:
+            process = remote.begin(connector, target.folder, orders[target])
+            remote.end(connector, target.folder, [orders[target].id])
+            connector.run(_load_functions(target), timeout=remote.BEGIN_SECONDS)
+            return int(process.split()[0])
+
+        for target, pid in fault.each(wipe, orders).items():
+            fault.answer["wiped"].append(Hit(host=target.host.name, target=target.name, pid=pid))
+            text = f"process {pid} {orders[target].text}; it runs again, with the same functions"
+            fault.say(f"{target.label}: {text}\n{lost}")
+        return fault.result()
+
+
+def _commands(target: Target) -> FaultCommands:
+    """Stop Redis and its process that may write a checkpoint, delete the files, then kill both.
+
+    So neither writes another file, and the next Redis finds none. Redis' user deletes the files: it
+    could have put a link among them.
+    """
+    signal = target.tool("faults.host", "signal")
+    user, files = target.inventory.redis_user, f"{target.folder}/redis"
+    return FaultCommands(
+        text="killed by SIGKILL, its files deleted",
+        before=target.process,
+        apply=(
+            f"{signal} STOP $FAULT_BEFORE || exit 1; group=${{FAULT_BEFORE% *}};"
+            ' kill -s STOP -- "-$group";'
+            f" {run_as(user)}find {files} -mindepth 1 -delete; code=$?;"
+            ' kill -s KILL -- "-$group"; exit $code'
+        ),
+        heal=f"{signal} KILL $FAULT_BEFORE || :",
+    )
+
+
+def _load_functions(target: Target) -> str:
+    """Return a command that waits until Redis answers, and loads the functions that it has lost."""
+    config = f"{target.folder}/etc/wc.json"
+    wait = str(READY_SECONDS)
+    program = server_commands.admin(target.inventory)
+    return target.tool(program, "load", "--config", config, "--wait", wait)
+
+
+def _recovery_source(targets: list[Target]) -> str:
+    """Return a sentence that names the source from which wiped servers get their data back."""
+    inventory, wiped = targets[0].inventory, {target.host for target in targets}
+    peers = [host.name for host in inventory.replicas if host not in wiped]
+    servers = [host.name for host in inventory.redis_hosts if host not in wiped]
+    if servers and server_commands.is_raft(inventory):
+        return "It joins the other nodes again, which send it their data"
+    if servers and inventory.redis.replication == "wait":
+        return f"{' and '.join(servers)} have it too; one of them is the primary, which sends it"
+    if peers and wiped <= set(inventory.replicas):
+        return (
+            f"{' and '.join(peers)} send their copy; splits that only it had are counted again. "
+            "A job with manual repair waits for fab read-repair"
+        )
+    return "No other replica has it: all is counted again, if the input files are unchanged"

@@ -1,0 +1,51 @@
+"""The result of a fault command, collected target by target."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Generic, TypeVar
+
+from faultline.faults.answers import Answer, Failure
+from provision.connect.contract import CommandFailed, missing_host
+from provision.connect.hosts import divided
+from provision.result import Listener, Result
+
+A = TypeVar("A", bound=Answer)
+T = TypeVar("T")
+
+
+class NoEffectError(Exception):
+    """A fault had no effect; the message says what was measured instead."""
+
+
+class Report(Generic[A]):
+    """An answer that grows. A target that fails stops no other."""
+
+    def __init__(self, listener: Listener, answer: A) -> None:
+        self.listener, self.say, self.answer = listener, listener.say, answer
+        self.errors: list[Failure] = []
+        self._is_unknown = False
+
+    def fail(self, where: str, error: Exception) -> None:
+        """Note an error. The result has failed if the target refused; else it is unknown."""
+        reason = str(error).removeprefix(f"{where}: ")
+        if isinstance(error, CommandFailed):
+            reason = missing_host(error.result.stderr) or error.result.stderr.strip() or reason
+        elif not isinstance(error, NoEffectError):
+            self._is_unknown = True
+        failure = Failure(target=where, error=reason)
+        if failure not in self.errors:  # a silent host fails at each step
+            self.errors.append(failure)
+            self.answer["errors"] = self.errors
+            self.listener.warn(f"{where}: {reason}")
+
+    def succeeded(self, by_host: Mapping[str, T | Exception]) -> dict[str, T]:
+        """Return the results of the hosts that have one, and note the errors of the others."""
+        results, failed = divided(by_host)
+        for name, error in failed.items():
+            self.fail(name, error)
+        return results
+
+    def result(self) -> Result[A]:
+        reason = "; ".join(f"{e['target']}: {e['error']}" for e in self.errors)
+        return Result(self.answer, (), reason, reason * self._is_unknown)

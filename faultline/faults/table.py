@@ -1,0 +1,29 @@
+"""The table of fault kinds: each `Kind` that a file in `kinds` declares."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from importlib import import_module
+from pathlib import Path
+
+from faultline.faults.kind import Kind
+
+KINDS = {
+    kind.name: kind
+    for file in sorted(Path(__file__).with_name("kinds").glob("[a-z]*.py"))
+    for kind in vars(import_module(f"faultline.faults.kinds.{file.stem}")).values()
+    if isinstance(kind, Kind)
+}
+#: The commands that begin or end faults.
+COMMANDS = tuple(
+    dict.fromkeys([*KINDS, *(kind.ends.split()[0] for kind in KINDS.values() if kind.ends)])
+)
+
+
+def ended_by(words: Sequence[str]) -> Kind | None:
+    """Return the kind of faults that a command line ends; None if it ends none."""
+    for kind in KINDS.values():
+        command, *options = kind.ends.split() or [""]
+        if command == words[0] and set(options) <= set(words):
+            return kind
+    return None

@@ -1,0 +1,51 @@
+"""The faults that chaos draws, and whether they took effect."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+import faultline
+from faultline.chaos import scenario
+from faultline.faults.kinds.crash import REACHED
+from provision.exit_codes import UsageError
+from provision.inventory.model import load
+from tests.netns import TestCluster
+
+
+def drawn(workload: str, *faults: str) -> list[list[str]]:
+    plan = scenario.draw(
+        load("inventory.toml"), workload, faults, seconds=200, interval=1, intensity=1, seed=1
+    )
+    return [step.words for step in plan.steps]
+
+
+def test_only_crash_points_that_the_work_reaches_are_drawn() -> None:
+    assert {words[2] for words in drawn("job", "crash")} == set(REACHED)
+    assert {words[0] for words in drawn("none", "crash", "pause")} == {"pause-worker"}
+    with pytest.raises(UsageError, match="--faults crash: workload none reaches none"):
+        drawn("none", "crash")
+
+
+def test_bridges_and_one_way_cuts_are_drawn() -> None:
+    shapes = {" ".join(words[1:3]) for words in drawn("job", "partition")}
+    assert {"--groups h2,h1|h2,h3", "--one-way h1:h2"} <= shapes
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+@pytest.mark.parametrize(
+    ("point", "fires"), [("between-increments", False), ("before-commit", True)]
+)
+def test_a_crash_point_counts_if_it_fired(
+    cluster: TestCluster, tmp_path: Path, point: str, fires: bool
+) -> None:
+    """Given a stream that goes on until a crash point is armed, and beyond."""
+    schedule = tmp_path / "crash.toml"
+    step = f"{{at = 0, run = 'crash-worker --at {point} --all --for 10m'}}"
+    schedule.write_text(f"workload = 'stream'\nseconds = 6\nsteps = [{step}]")
+    python = faultline.Cluster(cluster.path)
+    (run,) = python.run("chaos", "--schedule", str(schedule), codes=(0, 2))["runs"]
+    assert run["faults"] == ({"crash-worker": 1} if fires else {})
+    assert fires or (run["verdict"], "never fired" in run["failed"][0]) == ("unknown", True)
