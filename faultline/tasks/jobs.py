@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from faultline.control.operations.jobs import JobResult
     from faultline.control.operations.map_reduce import Output
     from faultline.control.operations.revising import Retried
-    from faultline.control.operations.stream import Ended, StreamResult
+    from faultline.control.operations.stream import EndedStream, StreamResult
 
 Tokenizer = Annotated[Text, "tokenizer: whitespace (default), letters, tweets-csv"]
 EncodingErrors = Annotated[
@@ -216,7 +216,7 @@ class JobCommands(Commands):
         return stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
 
     @command
-    def end_stream(self, *, job: Job = None) -> "Result[Ended]":
+    def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
         """End a stream: send no more files; count those sent.
 
         Example: fab end-stream --job clicks

@@ -6,13 +6,16 @@ own folders; besides, names of source files.
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
 import fabfile
+from faultline.api import COMMANDS
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 DOCUMENTS = (
@@ -126,3 +129,14 @@ def test_the_glossary_defines_each_term_once() -> None:
     terms = [term for cell in cells for term in cell.split(", ") if term not in ("term", "---")]
     assert len(terms) > 50
     assert len(terms) == len(set(terms))
+
+
+def test_python_md_has_the_keys_of_every_result() -> None:
+    text = (CHECKOUT / "docs/python.md").read_text()
+    rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
+    for command in COMMANDS.values():
+        source = Path(inspect.getfile(command.body)).read_text()
+        for name in re.findall(r"[A-Z]\w+", command.body.__annotations__["return"])[1:]:
+            if module := re.search(rf"^    from (\S+) import .*\b{name}\b", source, re.MULTILINE):
+                keys = getattr(import_module(module[1]), name).__annotations__
+                assert {key for key in keys if f"`{key}`" not in rows[name]} == set(), name

@@ -109,7 +109,7 @@ def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
     assert "198.18.0.1/24" in printed
     # If they are destroyed. Expect neither a process nor a file of theirs
     student.types(".venv/bin/fab destroy --yes")
-    assert subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1
+    poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
     left = {path.name for path in (student.home / ".local/share/faultline").glob("*/*/*")}
     assert left == {"faultline-corpora"}
     assert os.listdir(student.home / CLONE / "runs")  # these are the user's

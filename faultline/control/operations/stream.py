@@ -36,7 +36,7 @@ class StreamResult(summary.StreamFigures, total=False):
     trials: list[max_rate.Trial]
 
 
-class Ended(TypedDict):
+class EndedStream(TypedDict):
     job: str
 
 
@@ -110,14 +110,14 @@ def _follow(cluster: Cluster, spec: JobSpec, listener: Listener) -> Progress:
             ) from None
 
 
-def end_stream(inventory: Inventory, job: str) -> Result[Ended]:
+def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
     with Cluster(inventory) as cluster:
         spec = finding.require(cluster, job)
         was_running = _end(cluster, spec)
     text = f"stream {spec.name} had already ended"
     if was_running:
         text = f"stream {spec.name}: sending stopped; the files already sent are counted"
-    return Result(Ended(job=spec.name), [text])
+    return Result(EndedStream(job=spec.name), [text])
 
 
 def _end(cluster: Cluster, spec: JobSpec) -> bool:
