@@ -95,8 +95,7 @@ def choose(listing: Listing, older_than: float | None, all_but: int | None) -> l
 
 def require_state(listing: Listing, name: str, *, running: bool) -> None:
     """Refuse to delete a job that runs, or to cancel one that does not. Raises JobError."""
-    # A job that has just started may be on the hosts' disks only.
-    state = next((job["state"] for job in listing.jobs if job["name"] == name), STATES[0])
+    state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
     if not running and state not in ENDED:
         raise JobError(
             f"job {name} has not ended ({state}); fab cancel-job --job {name} ends and deletes it"

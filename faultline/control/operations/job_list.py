@@ -73,9 +73,9 @@ def delete_job(
     from faultline.control.jobs import finding  # noqa: PLC0415 - slow, and the list does without
 
     with Cluster(inventory) as cluster:
-        spec = finding.require(cluster, job)
-        name, listing = spec.name, job_list.ask(cluster)
-        listing.origins.setdefault(name, list(spec.origins))
+        name = (spec := finding.require(cluster, job)).name
+        listing = job_list.ask(cluster)
+        listing.origins.setdefault(name, list(spec.origins))  # no replica lists a job that starts
         job_list.require_state(listing, name, running=running)
         done = "ended and deleted" if running else "deleted"
         return _delete(cluster, listing, [name], "" if dry_run else done)
