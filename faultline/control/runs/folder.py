@@ -6,6 +6,7 @@ no other folder is ever removed. `runs/latest` is a link to the run that began l
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import shutil
@@ -135,16 +136,42 @@ class RunFolders:
             shutil.rmtree(run.path)
         self.prune()
 
+    @contextmanager
+    def holding(self, keep: int) -> Iterator[None]:
+        """Prune now, and let no process prune during the block: a command's runs outlast it."""
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+        self.prune(keep=keep)
+        with self._lock(fcntl.LOCK_SH):
+            yield
+
+    @contextmanager
+    def _lock(self, kind: int) -> Iterator[bool]:
+        """Yield False if another holds the folder. A file system without locks has no holders."""
+        with self.as_owner():
+            folder = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            is_free = True
+            try:
+                fcntl.flock(folder, kind)
+            except OSError as error:
+                is_free = not isinstance(error, BlockingIOError)
+            yield is_free
+        finally:
+            os.close(folder)
+
     def prune(self, written: Path | None = None, keep: int = 0) -> None:
-        """Remove all but the latest `keep` runs; 0 keeps all. Never remove the run just `written`.
+        """Remove all but the latest `keep` runs; 0 keeps all. Never remove the run just `written`,
+        an invalid one, or any while a command is `holding` them.
 
         Then link `latest` to the latest of the rest.
         """
         runs = self.all()
-        old = [run for run in runs if run.path != written][keep - 1 :] if keep else []
-        remaining = [run for run in runs if run not in old]
         link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
-        with self.as_owner():
+        with self._lock(fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free, self.as_owner():
+            old = [run for run in runs if run.path != written][keep - 1 :] if keep else []
+            old = [run for run in old if is_free and run.verdict != "invalid"]
+            remaining = [run for run in runs if run not in old]
             for run in old:
                 shutil.rmtree(run.path)
             if link.exists() and not link.is_symlink():

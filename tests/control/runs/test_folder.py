@@ -78,6 +78,19 @@ def test_old_runs_go_and_nothing_else(runs: RunFolders) -> None:
     assert (elsewhere / RUN).exists()
 
 
+def test_invalid_runs_stay_and_those_of_a_running_command(runs: RunFolders) -> None:
+    for start, name in enumerate(("invalid", "old", "before")):
+        write(runs, name, start)
+    runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
+    # If a command makes more runs than are kept; expect all of them, until the next run
+    with runs.holding(keep=2):
+        for start in (3, 4, 5):
+            RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)
+    assert [run.name for run in runs.all()] == ["5", "4", "3", "before", "invalid"]
+    runs.prune(write(runs, "next", 6), keep=2)
+    assert [run.name for run in runs.all()] == ["next", "5", "invalid"]
+
+
 @pytest.fixture
 def public() -> Iterator[Path]:
     """A folder that others than root may enter: pytest's own are closed to them."""
