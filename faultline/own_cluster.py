@@ -1,13 +1,15 @@
-"""Temporary clusters on this machine, which are always destroyed."""
+"""Temporary clusters on this machine."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -40,19 +42,30 @@ def enter_place_of_hosts() -> None:
         own_namespaces.enter_unless_root()
 
 
+@dataclass
+class OwnCluster:
+    """Set ``keeps_files`` to keep the inventory's folder with the runs, ``keeps_hosts`` for all."""
+
+    inventory: Path
+    keeps_files: bool = False
+    keeps_hosts: bool = False
+
+
 @contextmanager
-def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[Path]:
-    """Provision such a cluster, yield its inventory, and destroy it at the end. Raises Error."""
+def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
+    """Provision such a cluster, yield it, and destroy it at the end. Raises Error."""
     enter_place_of_hosts()
-    with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
-        inventory = Path(folder) / "inventory.toml"
-        runs = {"folder": f"{folder}/runs"}
-        write_inventory(inventory, name, {"runs": runs, **tables})
-        try:
-            CoreCluster(inventory).provision()
-            yield inventory
-        finally:
-            destroy(inventory, name)
+    folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
+    own = OwnCluster(folder / "inventory.toml")
+    try:
+        write_inventory(own.inventory, name, {"runs": {"folder": f"{folder}/runs"}, **tables})
+        CoreCluster(own.inventory).provision()
+        yield own
+    finally:
+        if not own.keeps_hosts:
+            destroy(own.inventory, name)
+            if not own.keeps_files:
+                shutil.rmtree(folder)
 
 
 def destroy(inventory: Path, name: str) -> None:

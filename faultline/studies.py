@@ -20,7 +20,7 @@ from provision.result import Result
 from wc.core import user_paths
 
 if TYPE_CHECKING:
-    from faultline.chaos.commands import Judgements
+    from faultline.chaos.commands import Checked, Judgements
     from faultline.dashboard.commands import Served
     from faultline.experiments.commands import Plan, Questions, Report
     from faultline.grader.grades.printed import Grades
@@ -101,8 +101,8 @@ class StudyCommands(Commands):
         seed: Annotated[Number, "random seed: the same seed repeats the same choices"] = None,
         workload: Annotated[
             Text,
-            "workload: job (default), stream, map-reduce; or none, while your own clients run"
-            " (always with counting = false)",
+            "workload: job (default), stream, map-reduce, mixed, slow-job; or none, while your own"
+            " clients run (always with counting = false)",
         ] = None,
         faults: Annotated[
             Names, "fault types: kill-worker,partition,... or kill,pause,... (default: all)"
@@ -148,7 +148,7 @@ class StudyCommands(Commands):
         self,
         *,
         run: Annotated[Text, "run of chaos or record-history (default: the latest)"] = None,
-    ) -> "Result[dict[str, Any]]":
+    ) -> "Result[Checked]":
         """Judge the history of a run again.
 
         Example: fab check --run chaos-1f3a-20261221-101500

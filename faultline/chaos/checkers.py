@@ -26,6 +26,8 @@ from faultline.chaos.scenario import NONE
 from faultline.history.operation import OK, UNKNOWN, Operation
 
 VALID, INVALID = "valid", "invalid"
+#: The value of a job's revisions if they may take text away: its earlier counts may be greater.
+SHRINKS = "shrinks"
 
 
 @dataclass
@@ -125,7 +127,7 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
     finals = {operation.of: operation.value["words"] for operation in _of(history, "final")}
     # From then on a replica may have both the old and the new counts of a changed file.
     revised = {
-        operation.of: operation.began
+        operation.of: -math.inf if operation.value == SHRINKS else operation.began
         for operation in reversed(history)
         if operation.kind == "revise"
     }

@@ -2,39 +2,54 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable, Mapping
+from functools import partial
+from typing import Any, TypeVar, cast
 
-from faultline.control.cluster import Answer
 from faultline.core_cluster import CoreCluster
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
-from provision.exit_codes import CommandError
-from provision.output import print_text
+from faultline.tasks.command import Error
+from provision.exit_codes import FAILED
+from provision.result import Listener
 
+A = TypeVar("A")
 CHANGED_BEFORE = "was not as it was provisioned before the run, so what faults leave is not seen"
 
 
-def changed_hosts(cluster: CoreCluster) -> set[str]:
+def even_if_failed(command: Callable[[], A]) -> A:
+    """Return the answer of a command, also if its exit code is 1. Raises Error."""
+    try:
+        return command()
+    except Error as error:
+        if error.exit_code != FAILED:
+            raise
+        return cast(A, error.answer)
+
+
+def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
     """Return the hosts that provisioning would change, with a warning for each."""
-    hosts = cluster.run("provision", "--check", codes=(0, 1))["hosts"]
+    hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
     changed = {name for name, state in hosts.items() if state["changed"]}
     for name in sorted(changed):
-        print_text(f"{name} {CHANGED_BEFORE}: run `fab provision` first", sys.stderr)
+        listener.warn(f"{name} {CHANGED_BEFORE}: run `fab provision` first")
     return changed
 
 
 def look(cluster: CoreCluster, history: History, changed_before: Container[str]) -> None:
     """Record each host's faults in force, and whether provisioning would change the host."""
-    status: Answer = {"hosts": {}, "faults": []}
     try:
-        status = cluster.run("status", codes=(0, 1))
-        hosts = cluster.run("provision", "--check", codes=(0, 1))["hosts"]
-    except CommandError as error:
-        hosts = {"cluster": {"error": str(error)}}
+        status = even_if_failed(cluster.status)
+        hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
+    except Error as error:
+        with history.operation("work", "settled", "cluster", str(error)) as outcome:
+            outcome.result = UNKNOWN
+        return
     for name, state in hosts.items():
         with history.operation("work", "settled", name) as outcome:
-            problem = state.get("error") or status["hosts"].get(name, {}).get("error")
+            problem = state.get("error") or (
+                name in status["hosts"] and status["hosts"][name]["error"]
+            )
             if problem := problem or (name in changed_before and CHANGED_BEFORE):
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
@@ -46,34 +61,43 @@ def look(cluster: CoreCluster, history: History, changed_before: Container[str])
 
 def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
     """Wait for the user's own programs, and record which are not ready on each of these hosts."""
-    answer = cluster.run("wait-ready", codes=(0, 1, 2))
-    failed = answer.get("error", {}).get("message")
+    try:
+        answer = even_if_failed(cluster.wait_ready)
+    except Error as error:
+        errors = error.answer.get("errors") or dict.fromkeys(hosts, str(error))
+        answer = {"ready": False, "not_ready": error.answer.get("not_ready", {}), "errors": errors}
     for name in hosts:
         with history.operation("work", "ready", name) as outcome:
-            if problem := failed or answer["errors"].get(name):
+            if problem := answer["errors"].get(name):
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             reasons = answer["not_ready"].get(name, {}).items()
             outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
 
 
-def delete_jobs(cluster: CoreCluster, run: str) -> None:
+def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
     """Delete all jobs of a run, also those that its commands have started. Name those that stay."""
-    listing = cluster.run("jobs", codes=(0, 1, 2))
-    if "error" in listing:
-        print_text(f"the jobs {run}-* stay: {reason(listing)}", sys.stderr)
-    for job in listing.get("jobs", ()):
-        if not job["name"].startswith(f"{run}-"):
-            continue
-        for command in ("cancel-job", "delete-job"):  # for a running job; for an ended one
-            answer = cluster.run(command, "--job", job["name"], codes=(0, 1, 2))
-            if "error" not in answer:
-                break
-        else:
-            print_text(f"job {job['name']} stays: {reason(answer)}", sys.stderr)
+    try:
+        names = [job["name"] for job in even_if_failed(cluster.jobs)["jobs"]]
+    except Error as error:
+        listener.warn(f"the jobs {run}-* stay: {error}")
+        return
+    for name in (name for name in names if name.startswith(f"{run}-")):
+        try:
+            remove_job(cluster, name)
+        except Error as error:
+            listener.warn(f"job {name} stays: {error}")
 
 
-def reason(answer: Answer) -> str:
+def remove_job(cluster: CoreCluster, name: str) -> None:
+    """Cancel a job, or delete it if it has ended. Raises Error."""
+    try:
+        even_if_failed(partial(cluster.cancel_job, job=name))
+    except Error:
+        even_if_failed(partial(cluster.delete_job, job=name))
+
+
+def reason(answer: Mapping[str, Any]) -> str:
     """Return the reason why a command failed, or "" if its answer has none."""
     errors = [f"{error['target']}: {error['error']}" for error in answer.get("errors", ())]
     return "; ".join(errors) or str(answer.get("error", {}).get("message", ""))

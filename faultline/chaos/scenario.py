@@ -32,7 +32,7 @@ from provision.text_file import parse_toml
 
 #: The workload while which only the user's own clients run.
 NONE = "none"
-WORKLOADS = ("job", "stream", "map-reduce", NONE)
+WORKLOADS = ("job", "stream", "map-reduce", "mixed", "slow-job", NONE)
 #: Limits for the duration of a fault, seconds.
 SHORTEST, LONGEST = 2, 10
 #: Kinds are drawn from this order, then all others: so a released seed goes on drawing the same.

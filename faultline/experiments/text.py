@@ -33,3 +33,18 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
                 while remaining > 0:
                     remaining -= file.write(block[:remaining])
     return f"{folder}/*.txt"
+
+
+def random_words(rng: random.Random) -> str:
+    """Return a line of no words or up to 200,000, in several scripts: few often, many rarely."""
+    words = rng.choice((0, 4, 200, 6_000, 60_000, 200_000))
+    numbers = " ".join(str(int(rng.paretovariate(0.5)) % VOCABULARY) for _ in range(words))
+    return numbers.translate(str.maketrans("0123456789", "abcdefäßλ語")) + "\n"
+
+
+def add_random(folder: Path, rng: random.Random, files: int) -> None:
+    """Add files of `random_words` to three folders below this one, numbered from 0 on."""
+    first = max((int(file.stem) + 1 for file in folder.rglob("*.txt")), default=0)
+    for number in range(first, first + files):
+        (folder / f"d{number % 3}").mkdir(parents=True, exist_ok=True)
+        (folder / f"d{number % 3}/{number}.txt").write_text(random_words(rng), "utf-8")

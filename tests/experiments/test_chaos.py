@@ -8,17 +8,16 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
-from faultline.control.commands.runs import timeline
 
-from faultline.chaos import scenario
-from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, judge
+from faultline.chaos import leftovers, scenario
+from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
 from faultline.chaos.commands import SCENARIOS
 from faultline.chaos.rehearsal import rehearse
-from faultline.chaos.run import Run
 from faultline.chaos.scenario import Scenario, Step
-from faultline.control.progress_bar import show_activity
+from faultline.control.operations.runs import timeline
 from faultline.control.runs.folder import RUN, RunError, RunFolders
 from faultline.faults.answers import targets_hit
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
@@ -26,7 +25,8 @@ from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from provision.exit_codes import UsageError
 from provision.inventory.model import load
-from tests.machine import needs_root
+from provision.printer import Printer
+from provision.result import Listener
 from tests.netns import write_inventory
 
 
@@ -62,6 +62,9 @@ def test_what_is_right() -> None:
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
     # A Redis that was killed may have less than before; not another one
     assert judge(run(*READS, KILLED, seen(4, "h1", "80"), FINAL))["verdict"] == "valid"
+    # A job that loses text may have had more
+    retracted = Operation("work", "revise", "j", 2, 3, OK, SHRINKS)
+    assert not wrong(run(seen(1, "h1", "80", the=6), retracted, FINAL))
 
 
 def test_own_programs_are_ready_in_the_end() -> None:
@@ -111,21 +114,11 @@ def test_a_fault_took_effect_where_its_command_did_not_fail() -> None:
     assert targets_hit({"faults": [h1], "dry_run": True}) == []
 
 
-@needs_root
-def test_all_jobs_of_a_run_are_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_jobs_of_a_run_are_deleted() -> None:
     """Expect that of a map-reduce job's map tasks to be deleted too, and no other's."""
-    typed: list[tuple[str, ...]] = []
     jobs = [{"name": name} for name in ("chaos-1-1", "chaos-1-1-map", "chaos-12-1", "books")]
-
-    def answer(_: object, *words: str, **__: object) -> dict[str, Any]:
-        typed.append(words)
-        return {"hosts": {}, "replicas": {}, "faults": [], "jobs": jobs}
-
-    monkeypatch.setattr("faultline.api.Cluster.run", answer)
-    history = History()
-    given = (None, load("inventory.toml"), "", tmp_path, print, "chaos-1", history)
-    Run(*given, may_change=False).play(Scenario("map-reduce", 0, ()))
-    deleted = [words[-1] for words in typed if words[0] == "cancel-job"]
+    leftovers.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
+    deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
     assert deleted == ["chaos-1-1", "chaos-1-1-map"]
 
 
@@ -139,7 +132,7 @@ def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
 
     def refusal() -> str:
         with pytest.raises(RunError) as refused:
-            timeline(str(inventory), run="chaos-1-at", job=None, open_page=False, as_json=False)
+            timeline(load(str(inventory)), "chaos-1-at", None, Listener(), show=False)
         return str(refused.value)
 
     for name, kind in (("chaos-1", "chaos"), ("chaos-12-1", "job"), ("chaos-1-1", "job")):
@@ -154,7 +147,7 @@ def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
 def test_every_fault_is_printed_where_there_is_no_terminal(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    with show_activity(0) as show:
+    with Printer().activity(0) as show:
         show("1 s: kill-redis")
         show("1 s: kill-worker")
     assert capsys.readouterr().err == "1 s: kill-redis\n1 s: kill-worker\n"
@@ -254,7 +247,7 @@ def test_a_scenario_that_is_refused(text: str, said: str) -> None:
         ("kill-redis --hots h1", "did you mean --host?"),
         ("kill-worker --worker 7", "a whole number from 0 to 1"),
         ("resume-worker --host h9", 'no host "h9"'),
-        ("heal --host h1", "'--host' is not one of its options"),
+        ("heal --host h1", "--host: no such option"),
     ],
 )
 def test_a_step_that_the_cluster_refuses(command: str, said: str) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +11,8 @@ import pytest
 
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
+from provision.printer import code_of
+from tests.large import large
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll, unique_name
 
@@ -37,33 +38,32 @@ def left(name: str) -> list[Path]:
 
 
 @pytest.mark.cluster
-def test_a_set_is_tried(tmp_path: Path) -> None:
+@pytest.mark.parametrize("links", ["h2:h3", pytest.param("h1:h2,h1:h3,h2:h1,h3:h1", marks=large)])
+def test_a_set_is_tried(tmp_path: Path, links: str) -> None:
     # Given no cluster
     require_root()
     name, page = unique_name(), tmp_path / "cuts.md"
     # If a set of links is tried
-    given = ("--only", "1", "--seed", "5", "--name", name)
-    process = start(*given, "--json", "--report", str(page))
+    process = start("--links", links, "--name", name, "--json", "--report", str(page))
     out, err = process.communicate(timeout=SECONDS)
     # Expect it to be exact, a page that says so, and nothing left
     assert process.returncode == 0, err
     answer = json.loads(out)
     assert (answer["sets"], answer["run"], answer["exact"]) == (1, 1, 1)
-    assert answer["trials"][0]["before"] > 0
-    assert "| exact | 1 (0 not exact, 0 unknown) |" in page.read_text()
+    assert answer["adoptions"] > 0 or not answer["long"]
+    assert "1 exact, 0 not exact, 0 unknown" in page.read_text()
     assert left(name) == []
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_interrupted_it_leaves_nothing(number: signal.Signals) -> None:
+def test_interrupted_it_leaves_nothing() -> None:
     # Given a run that has begun to make its cluster
     require_root()
     name = unique_name()
     process = start("--only", "1", "--name", name)
     poll(lambda: left(name))
     # If it is interrupted
-    process.send_signal(number)
+    process.terminate()
     _, err = process.communicate(timeout=SECONDS)
     # Expect it to say so, and to destroy what there was
     assert process.returncode == 130, err
@@ -92,7 +92,7 @@ def test_wrong_usage(arguments: list[str], message: str) -> None:
 
 def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
     links = (("h1", "h1"), ("h2", "h3"))
-    return Trial(links, "job", verdict, reason, 9, 4, after, 1.0, 3.0)
+    return Trial(links, "job", verdict, reason, 9, 4, after, replay="fab chaos --schedule s.toml")
 
 
 @pytest.mark.parametrize(
@@ -107,16 +107,15 @@ def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
 )
 def test_exit_codes(trials: list[Trial], code: int) -> None:
     """Given trials of two sets. Expect 0 only when both have run, and were exact."""
-    assert Coverage(2, "all", 1, trials).code == code
+    assert code_of(Coverage(2, "all", 1, trials).result()) == code
 
 
 def test_a_failure_is_named_with_the_command_that_repeats_it() -> None:
     # Given a set that was not exact, and one whose job was over before the cut
     coverage = Coverage(2, "all", 1, [trial(INEXACT, "h2: a | differs"), trial(EXACT, after=0)])
-    # Expect the command in the summary and on the page, and one job in the middle
-    again = "scripts/cut_sets --links h1:h1,h2:h3"
-    assert "\n".join(report.summary(coverage)).count(again) == 2
+    # Expect the commands for both, and one job in the middle
     page = report.page(coverage)
-    assert f"| h1:h1,h2:h3 | h2: a \\| differs | `{again}` |" in page
-    assert "| jobs in the middle when cut | 1 |" in page
-    assert coverage.as_dict()["in_the_middle"] == 1
+    assert (
+        page.count("scripts/cut_sets --links h1:h1,h2:h3") == page.count("--schedule s.toml") == 2
+    )
+    assert "in the middle when the links were cut: 1" in page

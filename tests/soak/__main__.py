@@ -1,64 +1,107 @@
-"""scripts/soak: jobs and faults by chance, through the commands that a person types."""
+"""scripts/soak: random scenarios for `fab chaos`, round after round, and checks between them."""
 
 from __future__ import annotations
 
 import secrets
-import shutil
 import sys
-import tempfile
 import time
-from pathlib import Path
+from contextlib import suppress
 from random import Random
 
-from tests.netns import write_inventory
-from tests.soak.commands import Commands, Finding
+from faultline import Cluster, Error
+from faultline.chaos import scenario
+from faultline.chaos.judgement import lines
+from faultline.chaos.leftovers import remove_job
+from faultline.chaos.scenario import Scenario, Step
+from faultline.experiments import text
+from faultline.history.operation import UNKNOWN, read
+from faultline.own_cluster import own_cluster
+from provision.exit_codes import handle_interruptions
+from tests.netns import TestCluster, poll
 from tests.soak.leftovers import leftovers
 from tests.soak.options import options
-from tests.soak.rounds import Soak
+
+TABLES = {
+    "redis": {"durability": "checkpoint", "checkpoint_seconds": 5},
+    "workers": {"per_host": 2, "lease_seconds": 3},
+    "job": {"adopt_after": 5},
+}
+#: Steps that chaos does not draw.
+MORE = (
+    "kill-worker --all", "slow-worker --to 50% --random --seed {} --for 20", "heal",
+    "partition --random --seed {} --for 20", "partition --links h1:h1,h2:h3 --for 20",
+)  # fmt: skip
+#: Seconds of a scenario; and after which a command hangs, as other work may share the machine.
+SECONDS, LIMIT = 20, 900
+
+
+def play(own: TestCluster, rng: Random) -> None:
+    """Play a round. The job `kept` lives through all rounds. Raises any finding."""
+    cluster, folder = Cluster(own.path), own.path.with_name("input")
+    pattern = f"{folder}/**/*.txt"
+
+    def fab(*words: str, codes: tuple[int, ...] = (0,)) -> None:
+        cluster.run(*words, codes=codes, timeout=LIMIT)
+
+    text.add_random(folder, rng, 3)
+    fab("start-job", "--name", "cancelled", "--input", pattern, "--no-wait")
+    remove_job(cluster, "cancelled")
+    kinds, seed = list(scenario.faults_of(own.inventory)), rng.randrange(10**6)
+    drawn = scenario.draw(
+        own.inventory, "mixed", kinds, seconds=SECONDS, interval=4, intensity=1, seed=seed
+    ).steps
+    more = Step(rng.randrange(1, SECONDS), rng.choice(MORE).format(seed))
+    file = own.path.with_name("scenario.toml")
+    file.write_text(Scenario("mixed", SECONDS, (*drawn, more)).dump())
+    (run,) = cluster.run("chaos", "--schedule", str(file), "--no-shrink", timeout=LIMIT)["runs"]
+    print(lines(run)[0], flush=True)
+    for step in read((own.inventory.runs.folder / run["run"] / "history.jsonl").read_text()):
+        assert (step.process, step.result) != ("nemesis", UNKNOWN), f"{step.of}: {step.value}"
+
+    # Chaos heals what it breaks, and keeps every host. Here a fault has to end by itself.
+    rng.choice(sorted(folder.rglob("*.txt"))).unlink()
+    start = ("start-job", "--name", "kept", "--input", pattern)
+    try:
+        fab(*start, "--update", "--no-wait")
+    except Error as error:  # it is new, or every host that kept its counts was replaced
+        if not any(advice in str(error) for advice in ("no job", "--replace")):
+            raise
+        fab(*start, "--replace", "--no-wait")
+    if rng.random() < 0.25:
+        fab("destroy", "--limit", rng.choice(own.inventory.hosts).name, "--yes")
+        fab("provision")
+    else:
+        fab(*rng.choice(drawn).words, codes=(0, 1))
+    poll(lambda: not cluster.run("status", codes=(0, 1), timeout=LIMIT)["faults"])
+    fab(*start)
+    fab("verify", "--job", "kept")
+    # As a person types it. A job that was replaced is stored as NAME.2.
+    listed = [job["name"].partition(".")[0] for job in own.json("jobs")["jobs"]]
+    assert listed == ["kept"], f"jobs lists {listed}"
 
 
 def main() -> int:
-    given = options()
+    given, name = options(), f"soak-{secrets.token_hex(3)}"
     seed = secrets.randbits(32) if given.seed is None else given.seed
-    folder = Path(tempfile.mkdtemp(prefix="faultline-soak-", dir="/var/tmp"))
-    folder.chmod(0o755)  # the workers read the input
-    name = f"soak-{secrets.token_hex(3)}"
-    hosts = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in (1, 2, 3)]
-    cluster = write_inventory(
-        folder / "soak.toml",
-        {
-            "cluster": {"name": name, "connection": "netns"},
-            "redis": {"durability": "checkpoint", "checkpoint_seconds": 5},
-            "workers": {"per_host": 2, "lease_seconds": 3},
-            "job": {"adopt_after": 10},
-            "hosts": hosts,
-        },
-    )
-    commands = Commands(cluster, time.monotonic())
-    commands.say(f"seed {seed}, inventory {cluster.path}, {given.seconds} s")
-    soak = Soak(commands, Random(seed), folder / "input")
-    finding: Finding | None = None
-    try:
-        commands.fab("provision")
-        while commands.seconds() < given.seconds:
-            soak.round()
-    except Finding as found:
-        finding = found
-    except KeyboardInterrupt:
-        commands.say("interrupted")
-        given.keep = False
-    if finding is None or not given.keep:
+    rng, end, rounds, findings = Random(seed), time.monotonic() + given.seconds, 0, []
+    handle_interruptions()
+    with suppress(KeyboardInterrupt), own_cluster(name, **TABLES) as own:
+        own.inventory.parent.chmod(0o755)  # the workers read the input
+        print(f"seed {seed}, inventory {own.inventory}, {given.seconds} s", flush=True)
         try:
-            commands.fab("destroy", "--yes")
-            if left := leftovers(name, folder):
-                raise Finding("left behind by destroy:\n  " + "\n  ".join(left))
-            shutil.rmtree(folder)
-        except Finding as found:
-            finding = finding or found
-    commands.say(soak.summary())
-    if finding:
-        commands.say(f"FINDING (seed {seed}, round {soak.rounds}): {finding}")
-    return 1 if finding else 0
+            while time.monotonic() < end:
+                rounds += 1
+                play(TestCluster(own.inventory), rng)
+        except Exception as error:
+            file = own.inventory.with_name("scenario.toml")
+            findings = [f"{error}\nagain: fab chaos --inventory {own.inventory} --schedule {file}"]
+            own.keeps_files, own.keeps_hosts = True, given.keep
+    if not (findings and given.keep):
+        findings += [f"left behind by destroy: {left}" for left in leftovers(name)]
+    print(f"{rounds} rounds")
+    for finding in findings:
+        print(f"FINDING (seed {seed}, round {rounds}): {finding}")
+    return 1 if findings else 0
 
 
 sys.exit(main())

@@ -3,21 +3,17 @@
 from __future__ import annotations
 
 import subprocess
-from pathlib import Path
 
 import psutil
 
 ROOTS = ("/sys/fs/cgroup", "/var/lib", "/var/log", "/run", "/etc", "/tmp", "/dev/shm", "/root")
 
 
-def leftovers(cluster: str, folder: Path) -> list[str]:
-    """What bears the cluster's name: namespaces, links, rules, users, processes, cgroups and
-    files. ``folder`` is the soak's own, which does not count."""
+def leftovers(cluster: str) -> list[str]:
+    """The namespaces, links, rules, users, processes, cgroups and files with the cluster's name."""
     network = _lines("ip", "netns", "list") + _lines("ip", "-o", "link") + _lines("iptables-save")
     users = _lines("cat", "/etc/passwd", "/etc/group")
-    files = _lines(
-        "find", *ROOTS, "-maxdepth", "5", "-name", f"*{cluster}*", "-not", "-path", f"{folder}*"
-    )
+    files = _lines("find", *ROOTS, "-maxdepth", "5", "-name", f"*{cluster}*")
     own = psutil.Process()
     spared = {own.pid, *(parent.pid for parent in own.parents())}
     processes = [

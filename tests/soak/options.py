@@ -7,8 +7,8 @@ import argparse
 EPILOG = """example:
   scripts/soak --seconds 3600 --seed 7
 
-A round begins, updates or retracts jobs, breaks things meanwhile, heals them, waits until every job
-is done, and verifies it. At the end the cluster is destroyed, and nothing of it may be left.
+Each round draws a scenario, which `fab chaos` plays and judges. Between rounds a job is updated,
+and a host may be replaced. At the end the cluster is destroyed, and nothing of it may be left.
 
 exit codes: 0 no finding; 1 a finding: a wrong count, a job that was not done in time, a command
 that failed, or something left behind; 2 wrong usage."""

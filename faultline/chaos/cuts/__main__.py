@@ -1,8 +1,4 @@
-"""The program of `scripts/cut_sets`.
-
-Exit codes (provision/exit_codes.py): 1: some set is not exact; 2: wrong usage, or the result of
-some set is unknown, because its trial failed or its links were not cut in the middle of a job.
-"""
+"""The program of `scripts/cut_sets`: it chooses sets of links, and has chaos try each."""
 
 from __future__ import annotations
 
@@ -10,19 +6,25 @@ import argparse
 import random
 import secrets
 import sys
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, Coverage
-from faultline.chaos.cuts.trial import trials
+from faultline.chaos.cuts.trial import tried
+from faultline.chaos.trials import trials
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cuts
 from faultline.own_cluster import own_cluster
 from provision.connect.factory import abilities
-from provision.exit_codes import UsageError, exit_code
+from provision.exit_codes import UsageError
 from provision.named_inventory import open_inventory
-from provision.output import exit_on_broken_pipe, print_json, print_text
+from provision.output import exit_on_broken_pipe
+from provision.printer import AnyResult, Printer
+from provision.result import Listener
+
+#: Leases and adoption are short, so that a long cut takes only seconds.
+TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -30,7 +32,7 @@ def _parser() -> argparse.ArgumentParser:
         prog=report.COMMAND,
         description="Cut every set of links between workers and Redis servers, each in the middle "
         "of a job; heal, repair, and compare every count. Three hosts have 511 such sets, each of "
-        "which takes about 4 s on two idle cores. Makes a cluster for it, and destroys "
+        "which takes about 10 s on two cores. Makes a cluster for it, and destroys "
         "it at the end.",
         epilog="exit codes: 0 all exact; 1 some set is not; 2 wrong usage or unknown; "
         "130 interrupted. example: scripts/cut_sets --only 40 --seed 7",
@@ -51,38 +53,34 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(options: argparse.Namespace) -> int:
+def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
     if options.only is not None and options.only < 1:
         raise UsageError(f"--only {options.only}: allowed is a whole number from 1 on")
     if options.report and not options.report.absolute().parent.is_dir():
         raise UsageError(f"--report {options.report}: its folder does not exist")
-    out = sys.stderr if options.json else sys.stdout
     hosts = _hosts(options.inventory) if options.inventory else ["h1", "h2", "h3"]
     chosen, sets = _chosen_sets(options, hosts)
     coverage = Coverage(len(sets), chosen, options.seed)
-    cluster: AbstractContextManager[str | Path]
-    if options.inventory:
-        cluster = nullcontext(options.inventory)
-    else:
-        name = options.name or f"cuts-{secrets.token_hex(3)}"
-        print_text(f"making cluster {name}, which is destroyed at the end", out)
-        # The lease is short: that of a worker that is cut off soon expires.
-        cluster = own_cluster(name, workers={"per_host": 1, "lease_seconds": 2})
-    with cluster as inventory:
-        print_text(f"{chosen}, in the order of --seed {options.seed}", out)
-        try:
-            for trial in trials(inventory, sets):
-                coverage.trials.append(trial)
-                print_text(report.progress(coverage), out)
-                if trial.verdict != EXACT and not options.keep_going:
-                    break
-        finally:
-            print_text("\n".join(report.summary(coverage)), out)
+    with ExitStack() as stack:
+        own = None
+        if not options.inventory:
+            name = options.name or f"cuts-{secrets.token_hex(3)}"
+            listener.say(f"making cluster {name}, which is destroyed at the end")
+            own = stack.enter_context(own_cluster(name, **TABLES))
+        inventory = open_inventory(str(own.inventory) if own else options.inventory)
+        runner = stack.enter_context(trials(inventory, listener))
+        listener.say(f"{chosen}, in the order of --seed {options.seed}")
+        stack.callback(lambda: listener.say("\n".join(report.summary(coverage))))
+        for links in sets:
+            coverage.trials.append(trial := tried(runner, links))
+            listener.say(report.progress(coverage))
+            if own and trial.problem:
+                own.keeps_files = True
+            if trial.verdict != EXACT and not options.keep_going:
+                break
     if options.report:
         options.report.write_text(report.page(coverage))
-    if options.json:
-        print_json(coverage.as_dict())
-    return coverage.code
+    return coverage.result()
 
 
 def _hosts(path: str) -> list[str]:
@@ -122,4 +120,4 @@ def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, li
 if __name__ == "__main__":
     typed = _parser().parse_args()
     exit_on_broken_pipe()
-    sys.exit(exit_code(lambda: _run(typed), as_json=typed.json))
+    sys.exit(Printer(as_json=typed.json).run(lambda listener: _run(typed, listener)))

@@ -1,4 +1,4 @@
-"""The coverage of a run over sets of links: as JSON, as lines, and as a page of the docs."""
+"""The coverage of a run over sets of links: as JSON, as lines, and as a page."""
 
 from __future__ import annotations
 
@@ -10,27 +10,14 @@ from typing import Any
 
 from faultline.experiments.running import machine
 from faultline.faults.network.topology import Cut
+from provision.printer import AnyResult
+from provision.result import Result
 
 EXACT, INEXACT, UNKNOWN = "exact", "not exact", "unknown"
 COMMAND = "scripts/cut_sets"
-INTRODUCTION = f"""\
-# Counts under every set of cut links
-
-Written by `{COMMAND} --report`, not by hand. A link is what one host's workers and driver
-need to reach one host's Redis, their own included: three hosts have 9 links, and so 511 non-empty
-sets of links. Each set is cut in the middle of a job, then healed. When the job has ended, the
-replicas are repaired, and every word of every replica, merged and published, is compared with a
-serial recount.
-
-*Exact*: no word differs anywhere. *In the middle*: some splits were applied before the cut, and
-some were not when the links were back. That the links were cut was measured each time, by
-connecting.
-
-| | |
-| --- | --- |"""
 MEDIANS = """
-Medians of the splits applied before the cut, of those not yet applied when the links were back, of
-the seconds for which links were cut, and of the seconds of the whole trial:
+Medians of the splits applied before the cut, of those left when it began, of the seconds for which
+links were cut, and of the seconds of the whole trial:
 
 | links cut | sets | exact | in the middle | before | after | cut for | whole |
 | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |"""
@@ -38,7 +25,10 @@ the seconds for which links were cut, and of the seconds of the whole trial:
 
 @dataclass
 class Trial:
-    """The trial of a set: splits applied ``before`` the cut, and still missing ``after`` it."""
+    """The trial of a set: splits applied ``before`` the cut, and left ``after`` it began.
+
+    ``is_long``: the cut outlasted lease and adoption. ``replay``: the command that plays it again.
+    """
 
     links: tuple[Cut, ...]
     job: str = ""
@@ -50,6 +40,10 @@ class Trial:
     cut_seconds: float = 0.0
     seconds: float = 0.0
     tries: int = 1
+    is_long: bool = False
+    takeovers: int = 0
+    adoptions: int = 0
+    replay: str = ""
 
     @property
     def in_the_middle(self) -> bool:
@@ -61,11 +55,6 @@ class Trial:
         if self.verdict != EXACT or self.in_the_middle:
             return self.reason
         return "no job was in the middle when the links were cut"
-
-    @property
-    def command(self) -> str:
-        """The command that repeats it."""
-        return f"{COMMAND} --links {words(self.links)}"
 
 
 def words(links: Iterable[Cut]) -> str:
@@ -87,12 +76,13 @@ class Coverage:
     def failed(self) -> list[Trial]:
         return [trial for trial in self.trials if trial.problem]
 
-    @property
-    def code(self) -> int:
-        """The exit code: 0 all exact and cut in the middle, 1 some set is not exact, else 2."""
-        if any(trial.verdict == INEXACT for trial in self.trials):
-            return 1
-        return 0 if len(self.trials) - len(self.failed) == self.chosen_sets else 2
+    def result(self) -> AnyResult:
+        """It has failed if some set is not exact, and is unknown unless all sets are covered."""
+        found = self.as_dict()
+        if found["not_exact"]:
+            return Result(found, failed="some set is not exact")
+        is_covered = found["run"] - len(self.failed) == self.chosen_sets
+        return Result(found, unknown="" if is_covered else "some set is not covered")
 
     def as_dict(self) -> dict[str, Any]:
         verdicts = [trial.verdict for trial in self.trials]
@@ -106,6 +96,9 @@ class Coverage:
             "unknown": verdicts.count(UNKNOWN),
             "in_the_middle": sum(trial.in_the_middle for trial in self.trials),
             "retried": sum(trial.tries - 1 for trial in self.trials),
+            "long": sum(trial.is_long for trial in self.trials),
+            "takeovers": sum(trial.takeovers for trial in self.trials),
+            "adoptions": sum(trial.adoptions for trial in self.trials),
             "seconds": round(time.monotonic() - self.began, 1),
             "by_links": [
                 _row(count, [trial for trial in self.trials if len(trial.links) == count])
@@ -142,34 +135,23 @@ def progress(coverage: Coverage) -> str:
 
 def summary(coverage: Coverage) -> list[str]:
     """Return the result, and the commands that repeat the sets that failed."""
-    found = coverage.as_dict()
-    return [
-        f"{found['run']} of {found['sets']} sets of links run in {found['seconds']:.0f} s: "
-        f"{found['exact']} exact, {found['not_exact']} not exact, {found['unknown']} unknown",
-        f"{found['in_the_middle']} jobs were in the middle when the links were cut",
-        *(f"{t.verdict}: {t.problem}\n  again: {t.command}" for t in coverage.failed),
+    texts = [
+        "{run} of {sets} sets of links run in {seconds:.0f} s: {exact} exact,"
+        " {not_exact} not exact, {unknown} unknown",
+        "jobs in the middle when the links were cut: {in_the_middle}; tried again: {retried}",
+        "cuts beyond lease and adoption: {long}; takeovers: {takeovers}; adoptions: {adoptions}",
     ]
+    texts = [text.format_map(coverage.as_dict()) for text in texts]
+    for trial in coverage.failed:
+        again = f"{COMMAND} --links {words(trial.links)}"
+        texts.append(f"{trial.verdict}: {trial.problem}\n  again: {again}")
+        texts[-1] += trial.replay and f"\n  or, on a provisioned cluster: {trial.replay}"
+    return texts
 
 
 def page(coverage: Coverage) -> str:
     """Return the run as a page of Markdown."""
-    found = coverage.as_dict()
-    run = f"{found['run']} of {found['sets']} run"
-    others = f"{found['not_exact']} not exact, {found['unknown']} unknown"
-    lines = [
-        INTRODUCTION,
-        f"| when, where | {machine()} |",
-        f"| sets | {coverage.chosen}: {run}, seed {coverage.seed} |",
-        f"| exact | {found['exact']} ({others}) |",
-        f"| jobs in the middle when cut | {found['in_the_middle']} |",
-        f"| tried again, as the job ended before the links were back | {found['retried']} times |",
-        f"| took | {found['seconds'] / 60:.1f} minutes |",
-        MEDIANS,
-    ]
-    lines += [f"| {' | '.join(map(str, row.values()))} |" for row in found["by_links"]]
-    if coverage.failed:
-        lines += ["", "| not exact, or unknown | why | again |", "| --- | --- | --- |"]
-        for trial in coverage.failed:
-            why = trial.problem.replace("|", "\\|")
-            lines.append(f"| {words(trial.links)} | {why} | `{trial.command}` |")
-    return "\n".join([*lines, ""])
+    lines = [machine(), f"{coverage.chosen}, seed {coverage.seed}", *summary(coverage)]
+    rows = [f"| {' | '.join(map(str, row.values()))} |" for row in coverage.as_dict()["by_links"]]
+    title = "# Counts under every set of cut links\n"
+    return "\n".join([title, *(f"- {line}" for line in lines), MEDIANS, *rows, ""])

@@ -9,7 +9,7 @@ from typing import TypedDict
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.jobs.job_names import JobError
-from faultline.control.jobs.job_state import ENDED, STATES, JobState, job_state, unanswered
+from faultline.control.jobs.job_state import ENDED, JobState, job_state, unanswered
 from provision.connect.hosts import results_or_raise
 from wc.core.records import HostState, ListedJob
 

@@ -1,0 +1,91 @@
+"""The judgement of a chaos run's history: as values, and as lines. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import NotRequired, TypedDict, cast
+
+from faultline.chaos import checkers
+from faultline.control.formats import plural
+from faultline.control.runs.folder import HISTORY
+from faultline.history import operation as history
+
+#: Maximum number of findings to print for each checker.
+SHOWN = 5
+
+
+class Judgement(TypedDict):
+    """The answer of `checkers.judge`, and what the run did.
+
+    ``faults``: {kind: number} of those that took effect; ``failed`` names the steps that did not.
+    ``figures``: those of a slow job (`Work.prove`). ``smallest``: the file of a shrunk scenario.
+    """
+
+    run: str
+    verdict: str
+    findings: dict[str, list[str]]
+    seen: dict[str, int]
+    unseen: dict[str, list[str]]
+    jobs: list[str]
+    faults: dict[str, int]
+    failed: list[str]
+    reads: int
+    failed_reads: int
+    figures: dict[str, float]
+    seed: NotRequired[int | None]
+    smallest: NotRequired[str]
+
+
+def judged(run: str, text: str) -> Judgement:
+    """Judge the history of a run. Raises UsageError if it is damaged."""
+    operations = history.read(text, HISTORY)
+    faults = checkers.faults(operations)
+    reads = [operation for operation in operations if operation.kind == "read"]
+    failed = [
+        step for step in operations if step.process == "nemesis" and step.result != history.OK
+    ]
+    ends = (end.value for end in operations if (end.kind, end.result) == ("end", history.OK))
+    found = {
+        "run": run,
+        **checkers.judge(operations),
+        "jobs": [operation.of for operation in operations if operation.kind == "start"],
+        "faults": dict(Counter(fault.kind for fault in faults if fault.result == history.OK)),
+        "failed": [
+            f"{step.of}: {(step.value or {}).get('error', 'interrupted')}" for step in failed
+        ],
+        "reads": sum(read.result == history.OK for read in reads),
+        # Clients ask for the jobs of map-reduce before these exist.
+        "failed_reads": sum(
+            read.result != history.OK and not str(read.value).startswith("no job") for read in reads
+        ),
+        "figures": next(ends, None) or {},
+    }
+    return cast(Judgement, found)
+
+
+def lines(judged: Judgement) -> list[str]:
+    faults = ", ".join(f"{number} {kind}" for kind, number in sorted(judged["faults"].items()))
+    seed = f" (seed {judged['seed']})" if judged.get("seed") is not None else ""
+    reads = plural(judged["reads"], "read") + (
+        f" ({judged['failed_reads']:,} more failed)" if judged["failed_reads"] else ""
+    )
+    has_work = checkers.COUNTS.keys() <= judged["findings"].keys()
+    work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
+    texts = [f"{judged['run']}{seed}: {judged['verdict']}: {work}faults: {faults or 'none'}"]
+    texts += [f"  failed {text}" for text in judged["failed"]]
+    if figures := judged["figures"]:
+        texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
+    if judged["failed"] and not faults:
+        texts.append("  unknown  no fault took effect, so the run proves nothing")
+    for checker, findings in judged["findings"].items():
+        unseen = judged["unseen"][checker]
+        result = "wrong" if findings else "unknown" if unseen else "right"
+        seen = plural(judged["seen"][checker], checkers.CHECKERS[checker][1])
+        texts.append(f"  {result:7}  {checker} ({seen})")
+        for reasons in (findings, [f"not seen: {reason}" for reason in unseen]):
+            texts += [f"           {text}" for text in reasons[:SHOWN]]
+            if len(reasons) > SHOWN:
+                texts.append(f"           and {len(reasons) - SHOWN} more")
+    if "smallest" in judged:
+        texts.append(f"smallest scenario that fails: fab chaos --schedule {judged['smallest']}")
+    return texts

@@ -1,0 +1,89 @@
+"""The one runner of trials: it plays a scenario, has it judged, and records it as a run."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from faultline.chaos.checkers import INVALID, READY
+from faultline.chaos.judgement import Judgement, judged
+from faultline.chaos.run import Run
+from faultline.chaos.scenario import LONGEST, NONE, Scenario, Step
+from faultline.chaos.work import Files
+from faultline.control.formats import plural
+from faultline.control.runs.folder import HISTORY, VERDICT, RunFolders, folder_name
+from faultline.history.shrinking import shrink
+from provision.build.cache import version
+from provision.inventory.model import Inventory
+from provision.result import Listener
+
+SCENARIO, SMALLEST = "scenario.toml", "smallest.toml"
+Show = Callable[[str], None]
+
+
+@contextmanager
+def trials(inventory: Inventory, listener: Listener, inputs: str | None = None) -> Iterator[Runner]:
+    """Yield a runner whose jobs count ``inputs``, or generated text. No run is pruned meanwhile."""
+    runs = RunFolders(inventory.runs.folder)
+    with (
+        runs.holding(inventory.runs.keep),
+        tempfile.TemporaryDirectory(prefix="faultline-chaos-", dir="/var/tmp") as folder,
+    ):
+        Path(folder).chmod(0o755)  # the workers read the text
+        yield Runner(inventory, listener, runs, Files(Path(folder), inputs))
+
+
+@dataclass(frozen=True)
+class Runner:
+    inventory: Inventory
+    listener: Listener
+    runs: RunFolders
+    files: Files
+
+    def play(self, plan: Scenario, show: Show, *, shrinks: bool = False) -> Judgement:
+        """Play and record a scenario. With ``shrinks``, find an invalid one's smallest part."""
+        name, began = f"chaos-{secrets.token_hex(2)}", time.time()
+        history = Run(self.inventory, name, self.listener, show).play(plan, self.files).lines()
+        found = judged(folder_name(name, began), history)
+        facts = {
+            "name": name,
+            "kind": "chaos",
+            "start": began,
+            "end": time.time(),
+            "ended": True,
+            "inputs": len(found["jobs"]),
+            "figures": {},
+            "cluster": self.inventory.cluster.name,
+            "versions": {"faultline": version()},
+        }
+        verdict = {key: value for key, value in found.items() if key != "run"}
+        files = {SCENARIO: plan.dump(), HISTORY: history, VERDICT: json.dumps(verdict, indent=1)}
+        path = self.runs.add(facts, files, keep=0)
+        # What broke the user's own programs may still be in their folders.
+        can_repeat = plan.workload != NONE and not found["findings"].get(READY)
+        if shrinks and can_repeat and found["verdict"] == INVALID:
+            self.runs.write(path.name, {SMALLEST: self._smallest(plan, show).dump()})
+            found["smallest"] = str(path / SMALLEST)
+        return found
+
+    def _smallest(self, failing: Scenario, show: Show) -> Scenario:
+        """Return the smallest part of a scenario that still fails.
+
+        If it fails only sometimes, the result may be larger than necessary.
+        """
+
+        def part(steps: Sequence[Step]) -> Scenario:
+            last = max((step.at for step in steps), default=0.0)
+            return Scenario(failing.workload, min(failing.seconds, last + LONGEST), tuple(steps))
+
+        def fails(steps: Sequence[Step]) -> bool:
+            show(f"shrinking: does it fail with {plural(len(steps), 'fault')} too?")
+            return self.play(part(steps), show)["verdict"] == INVALID
+
+        return part(shrink(failing.steps, fails))

@@ -1,0 +1,229 @@
+"""The workloads of a chaos run: they start and change jobs, and in the end prove each."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from faultline.chaos.checkers import SHRINKS
+from faultline.chaos.leftovers import even_if_failed
+from faultline.chaos.scenario import NONE, Scenario
+from faultline.control.cluster import Answer, Cluster
+from faultline.control.runs import recorded
+from faultline.core_cluster import CoreCluster
+from faultline.experiments import text
+from faultline.history.operation import FAIL, UNKNOWN
+from faultline.history.recording import History
+from faultline.tasks.command import Error
+from provision.build.cache import DATA
+from provision.inventory.model import Inventory
+
+#: Size of the generated text of each workload: megabytes and files.
+TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30), "slow-job": (8, 60)}
+#: Time limit for a job to end once all is healed, seconds. Other work may share the machine.
+END_SECONDS = 180.0
+#: Bytes to append to a file that changes.
+GROWTH = 10_000
+#: Percent of a core that all workers of a slow job have together.
+SLOW_PERCENT = 6
+APP = DATA / "apps/wordcount.py"
+
+
+@dataclass(frozen=True)
+class Files:
+    """``inputs`` matches the user's files, which stay as they are. Others go into ``folder``."""
+
+    folder: Path
+    inputs: str | None
+
+    def pattern(self, workload: str) -> str:
+        megabytes, files = TEXT.get(workload, (0, 0))
+        return self.inputs or text.make(self.folder / workload, megabytes, (1,) * files)
+
+
+class Work:
+    """The work of the run ``name``. ``jobs`` are all so far; clients read the ``latest``."""
+
+    def __init__(
+        self, inventory: Inventory, history: History, name: str, scenario: Scenario, files: Files
+    ) -> None:
+        self._cluster, self._inventory = CoreCluster(inventory.path), inventory
+        self._history, self._name, self._files = history, name, files
+        self._workload, self._pattern = scenario.workload, files.pattern(scenario.workload)
+        self._rng = Random(scenario.dump())  # noqa: S311 - a replay makes the same choices
+        self._outdated: set[str] = set()
+        self._not_begun: dict[str, str] = {}
+        self._before = 0
+        self.jobs: list[str] = []
+        self.latest: tuple[str, ...] = ()
+
+    def parts(self, job: str) -> tuple[str, ...]:
+        """Return the job's names in Redis: map-reduce has one for each kind of task."""
+        return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
+
+    def prepare(self) -> str:
+        """Start a slow job, and return its name once it has counted a split; "" for other work."""
+        if self._workload != "slow-job":
+            return ""
+        cpu = max(1, SLOW_PERCENT / self._inventory.workers.per_host / len(self._inventory.hosts))
+        self._cluster.slow_worker(all=True, cpu=cpu, for_="10m", unmeasured=True)
+        job, limit = self._start(self._pattern, split_size="16KB"), time.monotonic() + END_SECONDS
+        while not self._before and time.monotonic() < limit:
+            self._before = self._cluster.count(job=job, words="a")["applied"]
+        return job
+
+    def until(self, end: float) -> None:
+        """Work until that time of the history."""
+        work: dict[str, Callable[[float], None]] = {
+            "job": self._count, "stream": self._stream, "map-reduce": self._map_reduce,
+            "mixed": self._mix, "slow-job": time.sleep, NONE: self._idle,
+        }  # fmt: skip
+        while (seconds := end - self._history.now()) > 0:
+            work[self._workload](seconds)
+
+    def _begin(self, command: Callable[..., object], **options: Any) -> str:
+        """Start a job, and return its name. Clients read it from then on.
+
+        A map-reduce job ends with its command, so clients read its two jobs meanwhile.
+        """
+        name = f"{self._name}-{len(self.jobs) + 1}"
+        if self._workload == "map-reduce":
+            self.latest = self.parts(name)
+        with self._history.operation("work", "start", name) as outcome:
+            try:
+                command(name=name, **options)
+            except Error as error:
+                outcome.result, outcome.value = UNKNOWN, str(error)
+                self._not_begun[name] = str(error)
+        self.latest = self.parts(name)
+        self.jobs.append(name)
+        return name
+
+    def _start(self, pattern: str, **options: Any) -> str:
+        return self._begin(self._cluster.start_job, input=pattern, no_wait=True, **options)
+
+    def _follow(self, job: str, seconds: float, *more: str) -> Answer:
+        words = ("start-job", "--name", job, "--top", "0", *more)
+        return self._cluster.run(*words, codes=(0, 1), timeout=max(1.0, seconds))
+
+    def _folder(self, number: int) -> Path:
+        return self._files.folder / f"{self._name}-{number}"
+
+    def _count(self, seconds: float) -> None:
+        """Count all files, change one, and count that one again."""
+        until, folder = self._history.now() + seconds, self._folder(len(self.jobs) + 1)
+        if not self._files.inputs:
+            shutil.copytree(os.path.dirname(self._pattern), folder, copy_function=os.link)
+        job = self._start(self._files.inputs or f"{folder}/*.txt", split_size="64KB")
+        with suppress(Error):  # it may end later, once all is healed
+            self._follow(job, seconds)
+            if not self._files.inputs:
+                self._outdated.add(job)
+                with self._history.operation("work", "revise", job):
+                    content = (file := min(folder.iterdir())).read_bytes()
+                    file.unlink()  # other jobs have hard links to it
+                    file.write_bytes(content + content[:GROWTH])
+                    self._follow(job, until - self._history.now(), "--update")
+
+    def _mix(self, seconds: float) -> None:
+        """Start a job with random files and options, and change an earlier one. Await neither."""
+        rng, folder = self._rng, self._folder(len(self.jobs) + 1)
+        text.add_random(folder, rng, rng.randint(3, 25))
+        self._start(
+            self._files.inputs or f"{folder}/**/*.txt",
+            split_size=rng.choice((4096, 65536, 1 << 20)),
+            tokenizer=rng.choice((None, None, "letters")),
+            write_quorum=rng.choice((None, None, 2 if len(self._inventory.replicas) > 1 else None)),
+            publish=rng.choice((None, None, "all", 100)),
+        )
+        time.sleep(min(seconds, rng.uniform(2, 4)))
+        # The first job keeps its files, so that its reads can be compared with its end.
+        if len(self.jobs) == 1 or self._files.inputs:
+            return
+        number = rng.randint(2, len(self.jobs))
+        job, folder = self.jobs[number - 1], self._folder(number)
+        file = rng.choice(sorted(folder.rglob("*.txt")))
+        try:
+            with self._history.operation("work", "revise", job, SHRINKS):
+                if rng.random() < 0.4 and file.name != "0.txt":
+                    file.unlink()
+                    self._cluster.retract(job=job, input=str(file), no_wait=True)
+                else:
+                    with file.open(rng.choice("aw"), encoding="utf-8") as changed:
+                        changed.write(text.random_words(rng))
+                    text.add_random(folder, rng, rng.randint(0, 3))
+                    self._cluster.start_job(name=job, update=True, no_wait=True)
+        except Error:  # a fault is in the way
+            self._outdated.add(job)
+
+    def _stream(self, seconds: float) -> None:
+        stream = partial(self._cluster.stream, input=self._pattern, loop=True, rate=50, top=0)
+        self._begin(stream, duration=max(1, int(seconds)), no_wait=True)
+        time.sleep(seconds)
+
+    def _map_reduce(self, _: float) -> None:
+        command = partial(self._cluster.map_reduce, engine="cluster", app=APP, reduces=3)
+        self._begin(command, input=self._pattern, output=self._folder(len(self.jobs) + 1))
+
+    def _idle(self, seconds: float) -> None:
+        """Leave the cluster to the user's own clients."""
+        with self._history.operation("work", NONE, ""):
+            time.sleep(seconds)
+
+    def prove(self, job: str) -> None:
+        """Wait until a job ends, and verify every count. The command of map-reduce has waited."""
+        with self._history.operation("work", "end", job) as outcome:
+            try:
+                if self._workload != "map-reduce":
+                    outcome.value = self._finish(job)
+                elif job in self._not_begun:
+                    raise Error(self._not_begun[job])
+            except Error as error:
+                outcome.result, outcome.value = FAIL, str(error)
+                if job in self._not_begun:  # a job that was refused has no end
+                    outcome.result, outcome.value = UNKNOWN, self._not_begun[job]
+        with self._history.operation("work", "verify", job) as verified:
+            try:
+                verified.value = self._cluster.verify(job=job)
+            except Error as error:
+                verified.value = {"verdict": UNKNOWN, **error.answer}
+        if verified.value["verdict"] == UNKNOWN:  # as also where replicas do not converge
+            with suppress(Error):
+                repair = even_if_failed(partial(self._cluster.read_repair, job=job))
+                if not repair["converged"] and not repair.get("silent"):
+                    with self._history.operation("work", "end", job) as outcome:
+                        outcome.result, outcome.value = FAIL, "replicas differ after a read repair"
+
+    def _finish(self, job: str) -> dict[str, float] | None:
+        """Wait until a job is complete. Raises Error.
+
+        Return a slow job's figures, with the splits counted ``before`` its scenario, and those that
+        the hosts' own records show to be left ``after`` its partitions began.
+        """
+        end = self._follow(job, END_SECONDS, *["--update"] * (job in self._outdated))
+        if not end["complete"]:  # many faults can make a split fail too often
+            self._cluster.retry_dead(job=job)
+            if not (end := self._follow(job, END_SECONDS))["complete"]:
+                raise Error("it is incomplete, also after retry-dead")
+        if self._workload != "slow-job":
+            return None
+        with Cluster(self._inventory) as cluster:
+            now = time.time()
+            events = recorded.ask(cluster, job, now - self._history.now()).events(now)
+        cuts = [event for event in events if event["kind"] == "partition"]
+        return {
+            "splits": end["splits"],
+            "before": self._before,
+            "after": min((event["left"] for event in cuts), default=0),
+            "cut_seconds": round(max((cut["until"] - cut["at"] for cut in cuts), default=0), 1),
+            "takeovers": end["stats"].get("takeovers", 0),
+            "adoptions": sum(row["action"] == "adopted" for row in end["repairs"]),
+        }
