@@ -6,6 +6,7 @@ one exits with code 2, as for other wrong usage, prints a suggestion, and a JSON
 
 from __future__ import annotations
 
+import gc
 import inspect
 import os
 import sys
@@ -200,6 +201,7 @@ def commands() -> Collection:
 
 def _prepare() -> None:
     exit_on_broken_pipe()
+    gc.freeze()  # the collector need not visit Fabric's modules again, above all at the exit
     # A notebook sets its own backend for all that it starts. matplotlib refuses it there.
     os.environ.pop("MPLBACKEND", None)
 
