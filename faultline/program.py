@@ -91,7 +91,8 @@ class Program(main.Fab):  # type: ignore[misc]
         self.tasks = self.parser.parse_argv(words)
         self.core.remainder, later = self.tasks.remainder, self.tasks.pop(0).args
         for name in ("help", "H"):
-            self.args[name].set_value(later[name].value or self.args[name].value, cast=False)
+            if later[name].value is not None:
+                self.args[name].set_value(later[name].value, cast=False)
         for task in self.tasks:
             if task.name in COMMANDS:
                 self._pass_on_hosts(task)

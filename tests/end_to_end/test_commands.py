@@ -167,3 +167,9 @@ def readable(path: Path) -> bytes:
         return b"" if path.is_fifo() else path.read_bytes()  # a pipe's reader would wait for ever
     except OSError:
         return b""
+
+
+def test_fabrics_hosts_limit_a_command(cluster: TestCluster) -> None:
+    assert [*cluster.json("-H", "h1,h3", "provision", "--check")["hosts"]] == ["h1", "h3"]
+    # An empty variable of a script must not mean all hosts.
+    assert "one host name or more" in cluster.fab("provision", "--check", "-H", "", code=2).stderr

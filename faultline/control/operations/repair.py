@@ -48,8 +48,9 @@ def read_repair(
         with listener.activity() as report:
             report("comparing the replicas" if check else "comparing and repairing the replicas")
             answer = repairing.read_repair(cluster, job, sources, targets, check=check)
-    lines = repair_lines(answer, check=check)
-    return Result(answer, lines, failed="" if answer["converged"] else "\n".join(lines))
+    without_tables = "; ".join(repair_lines(answer | {"before": {}}, check=check))
+    failed = "" if answer["converged"] else without_tables
+    return Result(answer, repair_lines(answer, check=check), failed)
 
 
 def merge(
