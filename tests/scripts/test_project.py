@@ -55,10 +55,10 @@ WRONG = {
     ),
     "an unknown replica": (
         ["--from", "h1", "--to", "h9"],
-        "--to 'h9': allowed are the replicas h1, h2, h3",
+        "allowed are h1, h2, h3",
     ),
-    "no replica": (["--from", ",", "--to", "h1"], "--from: name one replica or more of h1, h2, h3"),
-    "two exports": (["--export", "h1,h2", "--file", "x"], "--export h1,h2: allowed is one replica"),
+    "no replica": (["--from", ",", "--to", "h1"], "--from: allowed is one host name or more"),
+    "two exports": (["--export", "h1,h2", "--file", "x"], "--export h1,h2: allowed is one host"),
     "no folder": (
         ["--export", "h1", "--file", "/nowhere/x.tar"],
         "--file '/nowhere/x.tar': allowed is a file in a folder that exists",
