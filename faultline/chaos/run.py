@@ -60,8 +60,8 @@ class Run:
         if problems:
             raise CommandError("; ".join(dict.fromkeys(problems)))
         changed_before = leftovers.changed_hosts(self._cluster, self._listener)
-        self._history.begin()  # `status` may take longer than a short scenario
         work = Work(self._inventory, self._history, self._name, scenario, files)
+        self._history.begin()  # `status` and the text may take longer than a short scenario
         nemesis = Nemesis(self._cluster, self._inventory, self._history, self._over, self._show)
         replicas, zero = self._inventory.replicas, 0.0
         try:

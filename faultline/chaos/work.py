@@ -45,8 +45,10 @@ class Files:
     inputs: str | None
 
     def pattern(self, workload: str) -> str:
-        megabytes, files = TEXT.get(workload, (0, 0))
-        return self.inputs or text.make(self.folder / workload, megabytes, (1,) * files)
+        if self.inputs or workload not in TEXT:
+            return self.inputs or ""
+        megabytes, files = TEXT[workload]
+        return text.make(self.folder / workload, megabytes, (1,) * files)
 
 
 class Work:
@@ -86,6 +88,7 @@ class Work:
             "job": self._count, "stream": self._stream, "map-reduce": self._map_reduce,
             "mixed": self._mix, "slow-job": time.sleep, NONE: self._idle,
         }  # fmt: skip
+        work[self._workload](max(0.0, end - self._history.now()))  # once, however late it is
         while (seconds := end - self._history.now()) > 0:
             work[self._workload](seconds)
 

@@ -77,7 +77,9 @@ class Activity:
         with suppress(psutil.Error):  # one that has ended is still its child
             self._had_workers |= bool(at_work or psutil.Process(self._client).children())
         used = _used(at_work)
-        if changes not in (0, self._changes) or self._has_counted(used):
+        # A checkpoint between two looks hides changes, but not that entries were acknowledged.
+        has_fewer = entries.group and entries.left < self._entries.left
+        if has_fewer or changes not in (0, self._changes) or self._has_counted(used):
             self._progress = self._sign = now
             self._used = used
         elif entries != self._entries or _is_stopped(at_work):

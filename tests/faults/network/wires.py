@@ -84,7 +84,9 @@ def all_rules(cluster: TestCluster) -> dict[str, str]:
 
 def partition(cluster: TestCluster, code: int = 0, **shape: Any) -> dict[str, Any]:
     """Begin a partition that is in force for longer than any test takes."""
-    return _answer(partial(faultline.Cluster(cluster.path).partition, for_=600, **shape), code)
+    return _answer(
+        partial(faultline.Cluster(cluster.path).partition, **{"for_": 600, **shape}), code
+    )
 
 
 def heal(cluster: TestCluster, only: str | None = None, code: int = 0) -> dict[str, Any]:
