@@ -22,7 +22,7 @@ WORKER = """
 DRIVER = """
     xadd xlen xgroup|create sadd srem sismember set setrange hexists unlink rename strlen
     expire memory|usage zadd zcard zmscore zrange zrevrange info bgsave function|load
-    function|list
+    function|list xinfo|groups
 """
 PEER = " ping hello auth "
 READER = """

@@ -91,29 +91,21 @@ class Outbox:
         """Return the number of splits that are queued and not settled."""
         return self._queue.backlog(self.origin)
 
-    def requeue(self) -> None:
-        """Put back lost splits, which are settled on no replica, while the queue is empty."""
-        settled = self._settled_anywhere()
+    def requeue(self, high: int | None = None) -> None:
+        """Put back lost splits, which are neither queued nor settled on any replica: the first of
+        them, up to the seq ``high`` or to the manifest's end."""
+        sent = bitmap.bits_up_to(self.manifest.total if high is None else high)
+        unsettled = bitmap.members(bitmap.difference(sent, self._settled_anywhere()))
         dead = self._home.job(self._job).dead()
-        lost = [
-            seq
-            for seq in range(1, self.manifest.total + 1)
-            if not bitmap.contains(settled, seq) and f"{self.origin}/{seq}" not in dead
-        ]
-        if lost:
-            splits, _ = next(_calls((seq, self.manifest.split(seq)) for seq in lost))
-            added = self._queue.requeue(self.origin, splits)
-            log.warning(
-                "%s: %d splits of %s were lost, %d put back",
-                self._job,
-                len(lost),
-                self.origin,
-                added,
-            )
+        seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
+        splits, _ = next(_calls((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
+        if added := self._queue.requeue(self.origin, splits):
+            log.warning("%s: %d lost splits of %s were put back", self._job, added, self.origin)
 
     def restore(self) -> None:
-        """Make the queue's consumer group again if it was lost, so that workers find the splits."""
-        self._queue.restore(self.origin)
+        """Make every queued split claimable that is not leased, whatever another client has done to
+        the queue's consumer group."""
+        self._queue.requeue(self.origin, [])
 
     def seal(self) -> None:
         """Seal the manifest: record its number of splits on all replicas."""

@@ -19,6 +19,8 @@ from wc.stream.windows import Windows
 
 #: Seconds between two decisions about the number of workers; the same for closing windows.
 SCALE_SECONDS, WINDOW_SECONDS = 1.0, 0.5
+#: Seconds between two searches for splits that the queue has lost.
+REQUEUE_SECONDS = 2.0
 
 
 class StreamOutbox(Outbox):
@@ -59,13 +61,15 @@ class StreamOutbox(Outbox):
         self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
         self._running, self._looked = config.workers_per_host, 0.0
+        self._requeued_at, self._earlier_high = time.monotonic(), 0
 
     def blocked_reason(self) -> str:
         return self.injector.blocked_reason or super().blocked_reason()
 
-    def enqueue(self, high: int) -> bool:  # noqa: ARG002 - the injector asks for it when it begins
+    def enqueue(self, high: int) -> bool:
         if not self.injector.ident:
             self.injector.start()
+        self._requeue_overdue(high)
         self._close_windows()
         if self._workers and time.monotonic() - self._looked >= SCALE_SECONDS:
             self._looked = time.monotonic()
@@ -73,6 +77,15 @@ class StreamOutbox(Outbox):
             self._running = self._demand.decide(in_flight, limit, self._running)
             self._workers.request_workers(self._running)
         return self.injector.finished and not self._grows  # a growing manifest is cut first
+
+    def _requeue_overdue(self, high: int) -> None:
+        """Put back lost splits while the stream runs: it may never stall, nor empty its queue.
+
+        Splits that were sent since the last search are left out, as most are still in flight.
+        """
+        if time.monotonic() - self._requeued_at >= REQUEUE_SECONDS:
+            self.requeue(min(self._earlier_high, high, self.manifest.total))
+            self._requeued_at, self._earlier_high = time.monotonic(), high
 
     def _close_windows(self) -> None:
         """Close the windows that are over, of a folder that this host watches."""

@@ -179,17 +179,17 @@ def test_an_idle_worker_gets_a_copy_of_a_straggler(
     assert queue.speculate(ME, 9, ["h1"]) == []
 
 
-def test_what_was_lost_is_put_back_when_nothing_is_queued(
-    one: Replica, job: str, queue: WorkQueue
-) -> None:
-    claims = queue.claim(ME, 9, ["h1"])
+def test_only_what_was_lost_is_put_back(one: Replica, job: str, queue: WorkQueue) -> None:
+    # Given a leased split, a free one, and three that have left the queue, one of them applied
+    leased, *gone = queue.claim(ME, 4, ["h1"])
     assert queue.requeue("h1", splits(range(1, 6))) == 0
-    queue.drop("h1", claims)
+    queue.drop("h1", gone)
     one.job(job).commit("h1", [Commit(2, "", DELTA)], settle=False)
-    assert queue.backlog("h1") == 0
-    assert queue.requeue("h1", splits(range(1, 6))) == 4
-    queue.restore("h1")
-    assert seqs(queue.claim(ME, 9, ["h1"])) == [1, 3, 4, 5]
+    # If all are put back; expect the two lost ones to be added, and the lease to stay
+    assert queue.requeue("h1", splits(range(1, 6))) == 2
+    assert take(queue, OTHER, LONG) == []
+    assert sorted(seqs(queue.claim(OTHER, 9, ["h1"]))) == [3, 4, 5]
+    assert queue.renew(ME, "h1", [leased.entry]) == [True]
 
 
 def test_latencies_of_a_stream(one: Replica, job: str) -> None:

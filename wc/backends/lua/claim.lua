@@ -12,8 +12,14 @@ local function bytes_of(task)
   return string.match(task, ', (%d+), %d+, %-?%d+, "[^"]*"%]$') or string.match(task, '%], 0, (%d+)%]$')
 end
 
+-- Returns true if an entry's values are a split; false if the entry is deleted, or another program has added it.
+local function is_split(seq, task)
+  return task and string.match(seq, '^%d+$') and bytes_of(task)
+end
+
 -- KEYS tasks, started for each origin; ARGV consumer, maximum number of splits, the origins.
--- Leases free splits, all of one origin. Returns [origin, entry, seq, task] for each.
+-- Leases free splits, all of one origin, and removes entries that are no splits.
+-- Returns [origin, entry, seq, task] for each split.
 local function claim(keys, args)
   local claimed = {}
   for i = 3, #args do
@@ -23,9 +29,13 @@ local function claim(keys, args)
       local now, begun = seconds_now(), {}
       for _, row in ipairs(leased) do
         local entry, seq, task = unpack(row)
-        begun[#begun + 1] = seq
-        begun[#begun + 1] = string.format('%.6f %d', now, bytes_of(task))
-        claimed[#claimed + 1] = { args[i], entry, seq, task }
+        if is_split(seq, task) then
+          begun[#begun + 1] = seq
+          begun[#begun + 1] = string.format('%.6f %d', now, bytes_of(task))
+          claimed[#claimed + 1] = { args[i], entry, seq, task }
+        else
+          settle(tasks, { entry })
+        end
       end
       with_all('HSET', started, begun) -- a split that was given up and put back gets a new start time
       return claimed

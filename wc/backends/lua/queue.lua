@@ -51,17 +51,14 @@ local function enqueue(keys, args)
   return added
 end
 
--- KEYS tasks, applied, retracted; ARGV pairs (seq, task). Puts back lost splits: those that are neither applied
--- nor retracted. It does so only while the queue is empty, so that no split is queued twice. Returns the number
+-- KEYS tasks, applied, retracted; ARGV pairs (seq, task). Makes every entry of the queue claimable, unless it
+-- is leased. Then puts back lost splits: those that are neither applied, retracted nor queued. Returns the number
 -- of added splits.
 local function requeue(keys, args)
-  if queue_length(keys[1]) > 0 then
-    return 0
-  end
-  make_queue(keys[1])
-  local added = 0
+  restore_queue(keys[1])
+  local added, queued = 0, #args > 0 and queued_seqs(keys[1])
   for i = 1, #args, 2 do
-    if not is_settled(keys[2], keys[3], args[i]) then
+    if not queued[args[i]] and not is_settled(keys[2], keys[3], args[i]) then
       add(keys[1], args[i], args[i + 1])
       added = added + 1
     end

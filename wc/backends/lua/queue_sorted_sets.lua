@@ -26,6 +26,9 @@ end
 local function make_queue() -- nothing to do: the first entry makes the queue
 end
 
+local function restore_queue() -- nothing to do: every score is free or a lease
+end
+
 local function queue_length(tasks)
   return redis.call('ZCARD', tasks)
 end
@@ -44,6 +47,15 @@ end
 -- Returns a split's seq and task; nil if the entry is settled.
 local function read_entry(tasks, entry)
   return string.match(redis.call('HGET', entries_of(tasks), entry) or '', '^(%d+) (.*)$')
+end
+
+-- Returns the seqs of all entries, as a set.
+local function queued_seqs(tasks)
+  local seqs = {}
+  for _, entry in ipairs(redis.call('ZRANGE', tasks, 0, -1)) do
+    seqs[string.match(entry, '%d*$')] = true
+  end
+  return seqs
 end
 
 local function lease_until_renewed(tasks, entry, consumer, deliveries, renewed)

@@ -43,6 +43,15 @@ local function read_entry(tasks, entry)
   end
 end
 
+-- Returns the seqs of all entries, as a set.
+local function queued_seqs(tasks)
+  local seqs = {}
+  for _, row in ipairs(redis.call('XRANGE', tasks, '-', '+')) do
+    seqs[row[2][2]] = true
+  end
+  return seqs
+end
+
 -- Leases up to `limit` free entries. Returns {entry, seq, task} for each.
 local function lease_new(tasks, consumer, limit)
   local reply = nil_if('NOGROUP',
@@ -88,6 +97,20 @@ end
 local function age_lease(tasks, lease, idle)
   redis.call('XCLAIM', tasks, GROUP, lease[2], 0, lease[1], 'IDLE', idle,
     'RETRYCOUNT', math.max(0, lease[4] - 1), 'JUSTID')
+end
+
+-- Makes a missing group, and gives an expired lease to each entry that the group has passed and that has no lease.
+-- No worker would get such an entry. XGROUP DELCONSUMER, XGROUP SETID, XACK and NOACK leave them behind.
+local function restore_queue(tasks)
+  make_queue(tasks)
+  for _, group in ipairs(redis.pcall('XINFO', 'GROUPS', tasks)) do -- none if an earlier version's ACL denies it
+    local name, last_delivered = group[2], group[8]
+    for _, row in ipairs(name == GROUP and redis.call('XRANGE', tasks, '-', last_delivered) or {}) do
+      if not lease_of(tasks, row[1]) then
+        redis.call('XCLAIM', tasks, GROUP, 'nobody', 0, row[1], 'TIME', 0, 'RETRYCOUNT', 0, 'FORCE', 'JUSTID')
+      end
+    end
+  end
 end
 
 -- Removes entries and their leases.

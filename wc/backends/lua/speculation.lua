@@ -36,7 +36,7 @@ local function speculate(keys, args)
       if #stragglers < limit and lease[2] ~= args[1] then
         seq, task = read_entry(tasks, lease[1])
       end
-      local text = seq and redis.call('HGET', started, seq)
+      local text = is_split(seq, task) and redis.call('HGET', started, seq)
       if text then
         local first_claim, bytes = parse_started(text)
         local expected = median * math.max(bytes, PACE_FLOOR)

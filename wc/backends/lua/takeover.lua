@@ -76,7 +76,7 @@ local function takeover(keys, args)
     for _, lease in ipairs(expired_leases(tasks, lease_ms, limit + 100)) do
       local entry, deliveries = lease[1], lease[4]
       local seq, task = read_entry(tasks, entry)
-      if not seq then -- settled and deleted, yet still leased
+      if not is_split(seq, task) then
         settle(tasks, { entry })
       elseif #claimed < limit
         and not is_absent(errors, origin .. '/' .. seq, consumer, lease[3], lease_ms) then

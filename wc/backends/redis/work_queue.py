@@ -72,17 +72,14 @@ class WorkQueue:
         return float(max(0.0, seconds + microseconds / 1e6 - added))
 
     def requeue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
-        """Put back splits that a Redis lost, unless the queue has any. Return their number."""
+        """Make every entry claimable that is not leased. Put back those of the splits that are
+        neither settled here nor queued, and return their number."""
         args: list[Any] = []
         for seq, split in splits:
             args += (seq, split.to_json())
         keys = self.keys
         names = [keys.tasks(origin), keys.applied(origin), keys.retracted(origin)]
         return int(self._redis.fcall("wc_requeue", len(names), *names, *args))
-
-    def restore(self, origin: str) -> None:
-        """Make the queue's consumer group again if it was lost, so that workers find the splits."""
-        self.enqueue(origin, [])  # makes the group
 
     def backlog(self, origin: str) -> int:
         """Return the number of splits that are enqueued and not settled."""
