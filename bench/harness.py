@@ -9,11 +9,14 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import date
 from pathlib import Path
 from typing import Any
+
+import psutil
 
 from faultline.own_cluster import write_inventory
 
@@ -51,8 +54,14 @@ class Bench:
 
 
 @contextmanager
-def cluster(hosts: int = 3, *, folder: Path = REPOSITORY, **workers: Any) -> Iterator[Bench]:
-    """Yield a cluster of ``hosts`` namespaces, with these [workers] settings.
+def cluster(
+    hosts: int = 3,
+    *,
+    folder: Path = REPOSITORY,
+    redis: dict[str, Any] | None = None,
+    **workers: Any,
+) -> Iterator[Bench]:
+    """Yield a cluster of ``hosts`` namespaces, with these [redis] and [workers] settings.
 
     The checkout in ``folder`` provisions it.
     """
@@ -63,7 +72,7 @@ def cluster(hosts: int = 3, *, folder: Path = REPOSITORY, **workers: Any) -> Ite
         runs = {"runs": {"folder": f"{made}/runs"}} if recorded else {}
         # A random name, because another run, or a test, may use this machine.
         name = f"b{secrets.token_hex(4)}"
-        write_inventory(inventory, name, {"workers": workers, **runs}, hosts)
+        write_inventory(inventory, name, {"redis": redis or {}, "workers": workers, **runs}, hosts)
         bench = Bench(inventory, folder)
         try:
             bench.fab("provision")
@@ -92,6 +101,16 @@ def ratios(values: Sequence[float], base: Sequence[float]) -> dict[str, float]:
         "least": min(pairs),
         "greatest": max(pairs),
     }
+
+
+def processor_seconds() -> float:
+    """Return a clock of the processor seconds of the whole machine, without this process.
+
+    A sum over processes would lack children that nobody waits for, such as the hosts' commands.
+    """
+    times = psutil.cpu_times()
+    busy = times.user + times.nice + times.system + times.irq + times.softirq
+    return float(busy - time.process_time())
 
 
 def machine() -> str:

@@ -74,9 +74,9 @@ def sample(processes: Callable[[], Iterable[psutil.Process]]) -> Iterator[Peak]:
 
     def run() -> None:
         while True:
-            began = time.perf_counter()
+            began = time.thread_time()
             peak.size = max(peak.size, total(processes()))
-            took = time.perf_counter() - began
+            took = time.thread_time() - began  # not the clock's time, which grows with the load
             if done.wait(max(SAMPLE_SECONDS, took * UNDISTURBED / (1 - UNDISTURBED))):
                 return
 

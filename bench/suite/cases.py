@@ -23,6 +23,10 @@ OURS = "faultline"
 BEFORE = "before: "
 #: The error of a system whose answer to the same question changes.
 UNSTABLE = "its answers differ from run to run"
+#: The error of a job whose counts differ from those of `fab verify`.
+INVALID = "fab verify finds its counts invalid"
+#: Names of other seconds of a run.
+IDLE, CPU, VERIFY = "until idle", "of processor", "of verify"
 
 
 @dataclass
@@ -44,7 +48,7 @@ class Case:
 class Row:
     """The results of a case: seconds and bytes of memory of each run, and other seconds by name.
 
-    ``redis`` has the bytes that were left in all Redis servers.
+    ``redis`` has the bytes that were left in all Redis servers, ``disk`` in all hosts' folders.
     """
 
     system: str
@@ -54,6 +58,7 @@ class Row:
     seconds: list[float] = field(default_factory=list)
     memory: list[int] = field(default_factory=list)
     redis: list[int] = field(default_factory=list)
+    disk: list[int] = field(default_factory=list)
     more: dict[str, list[float]] = field(default_factory=dict)
     answer: dict[str, Any] = field(default_factory=dict)
     error: str = ""
@@ -88,6 +93,7 @@ class Section:
     load: list[float]
     machine: str = field(default_factory=machine)
     wrong: list[str] = field(default_factory=list)
+    slow_seconds: float = SLOW_SECONDS
 
 
 def measure(
@@ -97,12 +103,13 @@ def measure(
     slow_runs: int,
     say: Callable[[str], None],
     axis: str = "",
+    slow_seconds: float = SLOW_SECONDS,
 ) -> Table:
     """Run the cases in turn. A case that fails is not run again."""
     rows = [Row(case.system, case.at, case.size, case.files) for case in cases]
     for number in range(1, runs + 1):
         for case, row in zip(cases, rows, strict=True):
-            slow = row.seconds and row.seconds[0] > SLOW_SECONDS
+            slow = row.seconds and row.seconds[0] > slow_seconds
             if row.error or (slow and number > slow_runs):
                 continue
             _add(row, case.call(), case.unchecked)
@@ -122,6 +129,8 @@ def _add(row: Row, result: RunResult, unchecked: bool) -> None:
         row.memory.append(result.memory)
     if result.redis:
         row.redis.append(result.redis)
+    if result.disk:
+        row.disk.append(result.disk)
     for name, seconds in result.more.items():
         row.more.setdefault(name, []).append(seconds)
     if unchecked or not result.answer:
@@ -136,9 +145,9 @@ def disagreements(tables: Sequence[Table]) -> list[str]:
     lines = []
     for table in tables:
         lines += [
-            f"{table.title}: {row.system}: {UNSTABLE}"
+            f"{table.title}: {row.system}: {row.error}"
             for row in table.rows
-            if row.error == UNSTABLE
+            if row.error in (UNSTABLE, INVALID)
         ]
         groups: dict[tuple[int, int, float], list[Row]] = {}
         for row in table.rows:

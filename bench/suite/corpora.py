@@ -117,6 +117,20 @@ def corpus(
     return Corpus(kind, folder, **json.loads(about.read_text()))
 
 
+def linked(text: Corpus, files: int, folder: Path) -> Corpus:
+    """Return a corpus of hard links in ``folder``: to the text's files in turn, again and again.
+
+    It takes no space on the disk or in the page cache.
+    """
+    paths = [folder / f"{number:06}.txt" for number in range(files)]
+    for path, target in zip(paths, itertools.cycle(text.paths())):
+        path.hardlink_to(target)
+    size = sum(path.stat().st_size for path in paths)
+    links = Corpus(text.kind, folder, files, size, min(size, text.distinct))
+    links.listing.write_text("".join(f"{path}\n" for path in paths))
+    return links
+
+
 def clean(cache: Path = CACHE) -> None:
     shutil.rmtree(cache, ignore_errors=True)
 

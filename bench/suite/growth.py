@@ -1,6 +1,6 @@
-"""Growth of a job's cost with bytes, files, distinct words and replicas.
+"""Growth of a job's cost with files and with distinct words.
 
-Each of the four sweeps varies one of them. Time and memory are from the same runs of the whole
+Each of the two sweeps varies one of them. Time and memory are from the same runs of the whole
 command. The sentences about a sweep are computed: they give the exponent b of cost = a x^b, between
 the two largest sizes, and fitted over all (least squares of the logarithms).
 """
@@ -52,23 +52,14 @@ class Point:
 def growth(plan: Plan) -> list[Table]:
     total = plan.total
     with ExitStack() as stack:
-        clusters = {n: stack.enter_context(jobs.replicas(n, workers=2)) for n in (1, 2, 3)}
-        ends = {n: clusters[n] for n in (1, 3)}
+        ends = {n: stack.enter_context(jobs.replicas(n, workers=2)) for n in (1, 3)}
         tables = [
-            _sweep(plan, "total bytes", "MB of text", ends, _bytes(plan)),
             _sweep(plan, f"{total // 10 / MB:g} MB in files", "files", ends, _files(plan)),
             _sweep(plan, f"{total // 2 / MB:g} MB of words", "distinct words", ends, _words(plan)),
-            _replicas(plan, clusters),
         ]
     for table in tables:
         plan.notes += slopes(table)
     return tables
-
-
-def _bytes(plan: Plan) -> list[Point]:
-    file_bytes = min(FILE_BYTES, plan.total // 10)
-    totals = (plan.total // 10, plan.total, plan.total * 10)
-    return [Point(total / MB, total // file_bytes, file_bytes) for total in totals]
 
 
 def _files(plan: Plan) -> list[Point]:
@@ -114,16 +105,6 @@ def _sweep(
             for n, cluster in clusters.items()
         ]
     return measure(title, cases, min(plan.runs, MAX_RUNS), plan.slow_runs, plan.say, axis)
-
-
-def _replicas(plan: Plan, clusters: Mapping[int, Jobs]) -> Table:
-    file_bytes = min(FILE_BYTES, plan.total // 10)
-    corpus = plan.corpus(plan.total // file_bytes, file_bytes)
-    cases = [
-        job("faultline", cluster, corpus, at=n, memory=True) for n, cluster in clusters.items()
-    ]
-    title = f"{corpus.size / MB:.0f} MB, replicas"
-    return measure(title, cases, min(plan.runs, MAX_RUNS), plan.slow_runs, plan.say, "replicas")
 
 
 def slopes(table: Table) -> list[str]:

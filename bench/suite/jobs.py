@@ -13,17 +13,22 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import subprocess
+import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import psutil
 
-from bench.harness import REPOSITORY, Bench, cluster, folder
-from bench.memory import processes_naming, tree
+from bench.harness import Bench, cluster, folder, processor_seconds
+from bench.memory import processes_naming, sample, tree
 from bench.peers.answer import TOP, answer
+from bench.suite.cases import CPU, IDLE, INVALID, VERIFY
 from bench.suite.corpora import Corpus
-from bench.suite.systems import SHOWN, RunResult, lines_digest, whole
+from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, whole
+from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.host.supervisord.supervision import supervisorctl
@@ -32,6 +37,11 @@ from provision.named_inventory import open_inventory
 
 #: The program in a checkout that reads a job's answer on a host.
 READER = "bench/suite/published_counts.py"
+#: The program that waits on a host until the cluster is idle; this checkout's, for all clusters.
+WAITER = Path(__file__).with_name("await_idle.py")
+COMPLETE = re.compile(r"^job (\S+): complete", re.MULTILINE)
+#: Maximum seconds for the start of all programs.
+START_SECONDS = 120
 STOP = "{control} stop all"
 EMPTY = "for d in jobs redis; do find {}/$d -mindepth 1 -delete 2>/dev/null || true; done"
 COUNTED, PUBLISHED = "counted", "published"
@@ -56,6 +66,7 @@ class Jobs:
         self._bench.fab("provision")
         # All hosts have the same per_host. Stop some workers to get the wanted total.
         self._run_on_hosts("{control} stop workers:*", self._inventory.hosts[::-1][: self._idle])
+        _await_start(self._processes()())
         self._fresh = True
 
     def _run_on_hosts(self, script: str, hosts: Iterable[Host] | None = None) -> None:
@@ -79,6 +90,46 @@ class Jobs:
         command = ["start-job", "--input", corpus.pattern, *words]
         return self._run(command, self._look, memory=memory)
 
+    def count_only(self, corpus: Corpus) -> RunResult:
+        """Measure the time and memory of `fab start-job`, and look at nothing but its exit code."""
+        return self._run(["start-job", "--input", corpus.pattern], lambda *_: None, memory=True)
+
+    def count_until_idle(self, corpus: Corpus, *, verify: bool) -> RunResult:
+        """Count a corpus, and measure memory and processor time until the cluster is idle again.
+
+        ``more`` has the seconds from the command's start until then, the processor's seconds and,
+        with ``verify``, those of `fab verify` afterwards.
+        """
+
+        def look(result: RunResult, out: str) -> None:
+            name = COMPLETE.search(out)
+            more = self._await_idle(result, name[1]) if name else {}
+            self._look(result, out)
+            if verify and not result.error:
+                began = time.perf_counter()
+                answer = json.loads(self._bench.fab("verify", "--json", check=False) or "{}")
+                more[VERIFY] = time.perf_counter() - began
+                errors = {"valid": "", "invalid": INVALID}
+                result.error = errors.get(answer.get("verdict"), f"fab verify: {answer}"[:SHOWN])
+            result.more = more
+
+        return self._run(["start-job", "--input", corpus.pattern], look, memory=True)
+
+    def _await_idle(self, result: RunResult, name: str) -> dict[str, float]:
+        """Wait until the cluster is idle. Store memory and disk in ``result``; return seconds."""
+        began, used = time.perf_counter(), processor_seconds()
+        with sample(self._processes()) as peak:
+            waiter = float(self._python(WAITER, name, str(LIMIT_SECONDS)))
+            more = {
+                IDLE: result.seconds + time.perf_counter() - began,
+                CPU: result.processor_seconds + processor_seconds() - used - waiter,
+            }
+        result.memory = max(result.memory, peak.size)
+        du = ["du", "-sB1", *(str(self._inventory.folder(host)) for host in self._inventory.hosts)]
+        lines = subprocess.run(du, capture_output=True, text=True, check=False).stdout.splitlines()
+        result.disk = sum(int(line.split()[0]) for line in lines)
+        return more
+
     def map_reduce(self, corpus: Corpus, app: str, reduces: int) -> RunResult:
         """Run an app by `fab map-reduce`. A relative path is one in the cluster's checkout."""
         with folder() as made:
@@ -99,16 +150,15 @@ class Jobs:
             if not self._fresh:
                 self.reset()
             self._fresh = False
-            supervisors = self._supervisors() if memory else []
             result, out = whole(
                 self._bench.command(*words),
                 memory=memory,
-                beside=lambda: [process for top in supervisors for process in tree(top.pid)],
+                beside=self._processes(),
                 **self._bench.popen_options,
             )
             look(result, out)
             return result
-        except RuntimeError as error:
+        except (RuntimeError, ConnectorError) as error:
             return RunResult(error=" ".join(str(error).split())[-SHOWN:])
         finally:
             # Checkpoints and compaction follow a job, and would slow down the next case.
@@ -116,7 +166,7 @@ class Jobs:
 
     def _look(self, result: RunResult, out: str) -> None:
         """Read the replicas' state and the job's figures, and store them in ``result``."""
-        name = re.search(r"^job (\S+): complete", out, re.MULTILINE)
+        name = COMPLETE.search(out)
         if result.error or name is None:
             result.error = result.error or f"the job is incomplete: {out[-SHOWN:]}"
             return
@@ -133,30 +183,51 @@ class Jobs:
         result.answer = self._answer(name[1])
 
     def _answer(self, name: str) -> dict[str, object]:
-        host = self._inventory.replicas[0]
-        folder = self._inventory.folder(host)
-        words = [f"{folder}/env/bin/python", "-c", (self._bench.folder / READER).read_text()]
-        command = shlex.join([*words, f"{folder}/etc/wc.json", name, str(TOP)])
-        with connect(self._inventory, host) as connector:
-            out = connector.run(command, user=self._inventory.worker_user, timeout=300).stdout
-        counts = json.loads(out.splitlines()[-1])
+        counts = json.loads(self._python(self._bench.folder / READER, name, str(TOP)))
         return vars(answer(counts["distinct"], counts["total"], counts["top"]))
 
-    def _supervisors(self) -> list[psutil.Process]:
-        """Return each host's supervisord, the parent of Redis, driver, workers and repair."""
+    def _python(self, program: Path, *arguments: str) -> str:
+        """Run a program on the first replica's host, with wc.json and these arguments. Return its
+        last line."""
+        host = self._inventory.replicas[0]
+        folder = self._inventory.folder(host)
+        words = [f"{folder}/env/bin/python", "-c", program.read_text(), f"{folder}/etc/wc.json"]
+        command, user = shlex.join([*words, *arguments]), self._inventory.worker_user
+        with connect(self._inventory, host) as connector:
+            out = connector.run(command, user=user, timeout=2 * LIMIT_SECONDS).stdout
+        return out.splitlines()[-1]
+
+    def _processes(self) -> Callable[[], list[psutil.Process]]:
+        """Return a function that lists each host's supervisord with all its descendants."""
         folders = [self._inventory.folder(host) for host in self._inventory.hosts]
-        return processes_naming(*(f"/supervisord -c {folder}/etc/" for folder in folders))
+        supervisors = processes_naming(*(f"/supervisord -c {folder}/etc/" for folder in folders))
+        return lambda: [process for top in supervisors for process in tree(top.pid)]
+
+
+def _await_start(processes: list[psutil.Process]) -> None:
+    """Wait until each process has slept once: `fab provision` ends while they import modules."""
+
+    def is_busy(process: psutil.Process) -> bool:
+        with suppress(psutil.NoSuchProcess):
+            return process.status() in (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP)
+        return False
+
+    deadline = time.monotonic() + START_SECONDS
+    while processes := list(filter(is_busy, processes)):
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"{len(processes)} programs still start after {START_SECONDS} s")
+        time.sleep(0.1)
 
 
 @contextmanager
-def replicas(number: int, *, workers: int = 0, folder: Path = REPOSITORY) -> Iterator[Jobs]:
+def replicas(number: int, *, workers: int = 0, **options: Any) -> Iterator[Jobs]:
     """Yield a cluster of ``number`` hosts, each with a replica and a driver.
 
     ``workers`` is their number in all, by default two on each host; surplus ones are stopped.
-    ``folder`` is the checkout whose code it runs.
+    ``options`` are those of ``cluster``.
     """
     workers = workers or 2 * number
     per_host = -(-workers // number)
     idle = number - workers // per_host
-    with cluster(number, folder=folder, per_host=per_host) as bench:
+    with cluster(number, per_host=per_host, **options) as bench:
         yield Jobs(bench, idle)

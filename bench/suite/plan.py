@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bench.harness import REPOSITORY
 from bench.suite import jobs, systems
-from bench.suite.cases import BEFORE, OURS, Case, Table, measure
+from bench.suite.cases import BEFORE, OURS, SLOW_SECONDS, Case, Table, measure
 from bench.suite.corpora import REAL, Corpus, corpus
 from bench.suite.jobs import Jobs
 from bench.suite.systems import Peer
@@ -27,6 +27,7 @@ class Plan:
     peers: dict[str, Peer]
     say: Callable[[str], None]
     before: Path | None = None
+    slow_seconds: float = SLOW_SECONDS
     notes: list[str] = field(default_factory=list)
     #: What is open until the section ends.
     opened: ExitStack = field(default_factory=ExitStack)
@@ -48,8 +49,8 @@ class Plan:
             for prefix, code in self.checkouts.items()
         }
 
-    def measure(self, title: str, cases: list[Case], base: str = "") -> Table:
-        table = measure(title, cases, self.runs, self.slow_runs, self.say)
+    def measure(self, title: str, cases: list[Case], base: str = "", axis: str = "") -> Table:
+        table = measure(title, cases, self.runs, self.slow_runs, self.say, axis, self.slow_seconds)
         table.base = base
         return table
 
@@ -59,14 +60,8 @@ def replicas(number: int) -> str:
     return f"{OURS}, {number} replica{'' if number == 1 else 's'}"
 
 
-def peer(peer: Peer, text: Corpus, at: float = 0, workers: int = 2, memory: bool = False) -> Case:
-    return Case(
-        peer.title,
-        lambda: systems.run(peer, text, workers, memory=memory),
-        text.size,
-        text.files,
-        at,
-    )
+def peer(peer: Peer, text: Corpus) -> Case:
+    return Case(peer.title, lambda: systems.run(peer, text), text.size, text.files)
 
 
 def job(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from bench.harness import ratios
-from bench.suite.cases import BEFORE, OURS, SLOW_SECONDS, Row, Section, Table
+from bench.suite.cases import BEFORE, CPU, IDLE, OURS, VERIFY, Row, Section, Table
 from bench.suite.jobs import COUNTED, PUBLISHED
 from bench.suite.kernels import FIRST
 from bench.suite.systems import ALL
@@ -23,13 +23,17 @@ INTRODUCTION = {
     "growth": "The whole command as it is typed, over more of one thing at a time, two workers in "
     "all; and in the same runs the greatest sum of the memory of all processes (PSS, of the "
     "command, supervisord, Redis, drivers and workers; sampled for a twentieth of the time at "
-    "most), and what all Redis servers together held once it had ended. The bytes are of real "
-    "text, again from its beginning where there is not so much, in files of 10 MB. The distinct "
+    "most), and what all Redis servers together held once it had ended. The distinct "
     "words are made, of 7 characters and all equally frequent: the hardest there is, as no word is "
     "met again soon.",
-    "memory": "The greatest sum of the memory of all processes of a system (PSS, looked at every "
-    "0.1 s or more seldom, so that looking takes a twentieth of the time at most), greatest of all "
-    "runs. Of faultline: `fab`, supervisord, Redis, drivers and workers.",
+    "scale": f"{TYPED} The inventory is the default, but with `compact_after = 0`. All files are "
+    "hard links to the 100 files of one real text, which is in the page cache: the largest corpus "
+    "has each file ten times, and no new word. A cluster is idle when every replica has folded all "
+    "its deltas into bases, and has saved all changes. Until then count: the seconds from the "
+    "command's start, the processor seconds of the whole machine without the benchmark's own, and "
+    "the greatest sum of the memory of all processes (PSS, sampled with a twentieth of a core at "
+    "most). Then follow the size of all hosts' folders, and `fab verify`. Only a job's first run "
+    "goes on after its command.",
 }
 
 
@@ -38,7 +42,7 @@ def heading(section: Section) -> str:
     return (
         f"`bench/run --only {section.name}`, {section.machine}; load average {before} before and "
         f"{after} after; runs in turn: {section.runs} (fewer of what takes more than "
-        f"{SLOW_SECONDS:g} s)."
+        f"{section.slow_seconds:g} s)."
     )
 
 
@@ -77,10 +81,11 @@ def _cells(row: Row, table: Table) -> dict[str, str]:
         "MB/s": f"{row.size / 1e6 / row.median:.1f}" if row.size else "",
         **{
             f"s, {name}": _spread(row.more[name]) if name in row.more else ""
-            for name in (FIRST, COUNTED, PUBLISHED)
+            for name in (FIRST, COUNTED, PUBLISHED, IDLE, CPU, VERIFY)
         },
         "memory, MB": f"{max(row.memory) / 1e6:,.0f}" if row.memory else "",
         "Redis after, MB": f"{max(row.redis) / 1e6:,.0f}" if row.memory and row.redis else "",
+        "disk, MB": f"{max(row.disk) / 1e6:,.0f}" if row.disk else "",
     }
 
 
@@ -128,7 +133,8 @@ def _markdown(head: list[str], lines: list[list[str]]) -> str:
 
 def _spread(values: list[float]) -> str:
     median = sorted(values)[len(values) // 2]
-    return f"{_shown(median)} ({_shown(min(values))} to {_shown(max(values))})"
+    extremes = f" ({_shown(min(values))} to {_shown(max(values))})" if len(values) > 1 else ""
+    return _shown(median) + extremes
 
 
 def _shown(seconds: float) -> str:

@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.suite import growth, jobs, kernels, systems
+from bench.suite import growth, kernels, scale, systems
 from bench.suite.cases import (
     BEFORE,
     OURS,
@@ -21,7 +21,6 @@ from bench.suite.cases import (
     Table,
     disagreements,
     load_average,
-    measure,
 )
 from bench.suite.corpora import EQUAL, EQUAL_BYTES, ZIPF, Corpus
 from bench.suite.jobs import Jobs
@@ -148,19 +147,6 @@ def kernel(plan: Plan) -> list[Table]:
     return tables
 
 
-def memory(plan: Plan) -> list[Table]:
-    text = plan.corpus(100, plan.total // 500)
-    clusters = {n: plan.opened.enter_context(jobs.replicas(n, workers=2)) for n in (1, 3)}
-    cases = [job(replicas(n), cluster, text, memory=True) for n, cluster in clusters.items()]
-    cases += [
-        job(f"{replicas(n)}, --publish all", cluster, text, *PUBLISH_ALL, memory=True)
-        for n, cluster in clusters.items()
-    ]
-    cases += [peer(system, text, memory=True) for system in plan.peers.values()]
-    # Memory varies little between runs, so all cases are run as often as slow ones.
-    return [measure(_size(text), cases, plan.slow_runs, plan.slow_runs, plan.say)]
-
-
 #: Whole commands as typed.
 END_TO_END: dict[str, Callable[[Plan], list[Table]]] = {
     "counting": counting,
@@ -174,25 +160,24 @@ SECTIONS = {
     "sort": sort,
     "kernel": kernel,
     "growth": growth.growth,
-    "memory": memory,
+    "scale": scale.scale,
 }
-#: Sections in which every peer takes part.
-AGAINST_ALL = ("counting", "memory")
 
 
 def run(name: str, plan: Plan) -> Section:
-    """Measure one section."""
+    """Measure one section. It may change the plan."""
     plan.notes = []
     before = load_average()
     with ExitStack() as plan.opened:
         tables = SECTIONS[name](plan)
     absent = [name for name in ALL if name not in plan.peers]
-    if absent and name in AGAINST_ALL:
+    if absent and name == "counting":
         plan.notes.append(f"Not measured: {', '.join(ALL[name].title for name in absent)}")
     if any(row.system.startswith(BEFORE) for table in tables for row in table.rows):
         plan.notes.append(f"{BEFORE}the code of {commit(plan.before)}")
     wrong = disagreements(tables)
-    return Section(name, plan.runs, tables, plan.notes, [before, load_average()], wrong=wrong)
+    load, slow = [before, load_average()], plan.slow_seconds
+    return Section(name, plan.runs, tables, plan.notes, load, wrong=wrong, slow_seconds=slow)
 
 
 def commit(folder: Path | None) -> str:

@@ -22,7 +22,7 @@ from typing import Any
 
 import psutil
 
-from bench.harness import folder
+from bench.harness import folder, processor_seconds
 from bench.memory import Peak, sample, tree
 from bench.suite.corpora import Corpus
 
@@ -67,15 +67,17 @@ PLAIN = Peer("plain script, one process", "plain_script")
 class RunResult:
     """One run. ``memory`` is the peak of all processes, in bytes; ``error`` is why it failed.
 
-    ``redis`` has the bytes that the Redis servers kept afterwards, 0 if not measured. ``more`` has
-    other measured seconds, by name. ``size`` is the number of counted bytes, 0 for exactly the
-    corpus.
+    ``redis`` has the bytes that the Redis servers kept afterwards, ``disk`` those in the hosts'
+    folders; 0 if not measured. ``more`` has other measured seconds, by name. ``size`` is the number
+    of counted bytes, 0 for exactly the corpus.
     """
 
     seconds: float = 0.0
     answer: dict[str, Any] = field(default_factory=dict)
     memory: int = 0
     redis: int = 0
+    disk: int = 0
+    processor_seconds: float = 0.0
     size: int = 0
     error: str = ""
     more: dict[str, float] = field(default_factory=dict)
@@ -151,7 +153,7 @@ def whole(
 
     ``memory`` measures the command's processes, and those that ``beside`` returns, which serve it.
     """
-    began = time.perf_counter()
+    began, used = time.perf_counter(), processor_seconds()
     process = subprocess.Popen(
         command,
         stdout=subprocess.PIPE,
@@ -174,7 +176,7 @@ def whole(
         _end(process)
     if process.returncode != 0:
         return RunResult(seconds, error=" ".join(err.split())[-SHOWN:] or "no answer"), out
-    return RunResult(seconds, memory=peak.size), out
+    return RunResult(seconds, memory=peak.size, processor_seconds=processor_seconds() - used), out
 
 
 def _end(process: subprocess.Popen[str]) -> None:
