@@ -1,4 +1,4 @@
-"""Verify a job: recount its inputs serially, and compare every word on every replica.
+"""Verify a job: recount its inputs, and compare every word on every replica.
 
 The recount runs on hosts that have the files, the comparison on each replica's host; only the
 recounted words travel. The verdict is "valid" (equal), "invalid" (a word differs) or "unknown" (the
@@ -8,14 +8,20 @@ comparison was not possible; the reason says why). Only "valid" passes.
 from __future__ import annotations
 
 import json
+import os
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any, Required, TypedDict, cast
+from contextlib import ExitStack
+from functools import partial
+from threading import Semaphore
+from typing import Any, NamedTuple, Required, TypedDict, cast
+
+import msgspec
 
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.formats import format_size, plural
-from faultline.control.host_file import host_file
+from faultline.control.host_file import HostFile, host_file
 from faultline.control.jobs import revise_job
 from faultline.control.jobs.finding import require
 from faultline.control.jobs.job_names import JobError
@@ -23,11 +29,15 @@ from faultline.control.jobs.job_state import ask, job_state
 from faultline.control.mapreduce import verifying
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from provision.inventory.schema import LOCAL
 from wc.core.records import HostState
 from wc.jobs.spec import JobSpec
+from wc.verify import word_table
 
 #: Seconds that replicas have to converge and to publish, and seconds between two polls.
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
+#: In the refusal of a host whose version does not know an option.
+EARLIER = "unrecognized arguments"
 
 
 class Verdict(TypedDict, total=False):
@@ -47,6 +57,15 @@ class Verdict(TypedDict, total=False):
     without: list[str]
     output: str
     parts: int
+
+
+class _Recount(NamedTuple):
+    """All words as a table (wc/verify/word_table.py), or a file of it that all hosts can read; the
+    number of words, and the sum of their counts."""
+
+    table: bytes | HostFile
+    words: int
+    tokens: int
 
 
 def verify(
@@ -84,14 +103,15 @@ def verify(
     if spec.tasks:
         return cast(Verdict, {"job": spec.name, **verifying.verify(cluster, spec, report)})
     progress = _RecountProgress(replies, spec.origins, report)
-    try:
-        expected = recount(cluster, spec, progress.update, hosts)
-    except HostError as error:
-        return answer | {"reason": str(error)}
-    answer |= {"words": len(expected), "tokens": expected.total()}
-    names = ", ".join(host.name for host in hosts)
-    report(f"comparing {plural(len(expected), 'distinct word')} with the counts on {names}")
-    compared = compare(cluster, spec, expected, limit, hosts)
+    with ExitStack() as files:
+        try:
+            expected = _recount_job(cluster, spec, progress.update, hosts, files)
+        except HostError as error:
+            return answer | {"reason": str(error)}
+        answer |= {"words": expected.words, "tokens": expected.tokens}
+        names = ", ".join(host.name for host in hosts)
+        report(f"comparing {plural(expected.words, 'distinct word')} with the counts on {names}")
+        compared = _compare_table(cluster, spec, expected.table, limit, hosts)
     failures = []
     for replica, result in compared.items():
         if isinstance(result, HostError):
@@ -177,10 +197,32 @@ def _unfinished(name: str, replies: dict[str, HostState]) -> str:
     return "" if job.ended else f"the job has not ended: it is {job.headline}{job.waiting}"
 
 
+def _recount_job(
+    cluster: Cluster,
+    spec: JobSpec,
+    report: Callable[[str, int], None],
+    hosts: Sequence[Host],
+    files: ExitStack,
+) -> _Recount:
+    """Recount a job. Hosts on this machine have the same files and cores, so the first counts for
+    all: each further process would keep most words once more. Raises HostError."""
+    if cluster.inventory.cluster.connection in LOCAL:
+        table = files.enter_context(host_file(cluster, hosts[0], "recount"))
+        try:
+            options = ["--out", table.path, "--sum", *spec.origins]
+            answer = _run_recount(cluster, spec, hosts[0], options, partial(report, ""))
+            return _Recount(table, answer["words"], answer["tokens"])
+        except HostError as error:
+            if EARLIER not in error.reason and not error.reason.startswith("no manifest of"):
+                raise
+    counts = recount(cluster, spec, report, hosts)
+    return _Recount(b"".join(word_table.lines(counts)), len(counts), counts.total())
+
+
 def recount(
     cluster: Cluster, spec: JobSpec, report: Callable[[str, int], None], hosts: Sequence[Host]
 ) -> Counter[str]:
-    """Count the words of a job's inputs serially, on these hosts. Raises HostError."""
+    """Count the words of a job's inputs, on these hosts. Raises HostError."""
     # Each origin recounts its own files; the first host recounts those of all other origins.
     names = {host.name for host in hosts}
     shares = {
@@ -188,27 +230,43 @@ def recount(
         for origin in spec.origins
     }
 
-    def count(host: Host) -> Counter[str]:
-        counts: Counter[str] = Counter()
+    def count(host: Host) -> list[bytes]:
+        contents = []
         for origin in [origin for origin, counter in shares.items() if counter == host]:
-            counts.update(_recount_origin(cluster, spec, host, origin, report))
-        return counts
+            with host_file(cluster, host, "recount") as remote:
+                options = ["--out", remote.path, "--origin", origin]
+                _run_recount(cluster, spec, host, options, partial(report, origin))
+                contents.append(remote.get())
+        return contents
 
     total: Counter[str] = Counter()
-    for counts in results_or_raise(cluster.on_all(count, set(shares.values()))).values():
-        total.update(counts)
+    for contents in results_or_raise(cluster.on_all(count, set(shares.values()))).values():
+        for content in contents:
+            total.update(msgspec.json.decode(content))
     return total
 
 
-def _recount_origin(
-    cluster: Cluster, spec: JobSpec, host: Host, origin: str, report: Callable[[str, int], None]
-) -> Counter[str]:
-    with host_file(cluster, host, "recount") as remote:
-        words = ("recount", "--job", spec.name, "--origin", origin, "--out", remote.path)
-        for line in cluster.stream(host, *words):
-            if "done" in line:
-                report(origin, int(line["done"]))
-        return Counter(json.loads(remote.get()))
+def _run_recount(
+    cluster: Cluster, spec: JobSpec, host: Host, options: list[str], report: Callable[[int], None]
+) -> Answer:
+    answer: Answer = {}
+    for answer in cluster.stream(host, "recount", "--job", spec.name, *options):
+        if "done" in answer:
+            report(int(answer["done"]))
+    return answer
+
+
+def _compare_table(
+    cluster: Cluster, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
+) -> dict[str, Answer | HostError]:
+    """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
+    compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
+    refusals = {name: e.reason for name, e in compared.items() if isinstance(e, HostError)}
+    if earlier := [host for host in hosts if EARLIER in refusals.get(host.name, "")]:
+        content = table if isinstance(table, bytes) else table.get()
+        expected = word_table.add(Counter(), content.splitlines())
+        compared |= compare(cluster, spec, expected, limit, earlier)
+    return compared
 
 
 def compare(
@@ -220,12 +278,29 @@ def compare(
     The first three are numbers of words; merged is None if the job has no deltas. At most `limit`
     differences are listed.
     """
-    table = json.dumps(expected).encode()
+    content = json.dumps(expected).encode()
+    return _run_compare(cluster, spec, content, ["--limit", str(limit)], hosts)
+
+
+def _run_compare(
+    cluster: Cluster,
+    spec: JobSpec,
+    expected: bytes | HostFile,
+    options: list[str],
+    hosts: Sequence[Host],
+) -> dict[str, Answer | HostError]:
+    # Each comparison holds a replica's words, so hosts on this machine take turns.
+    is_local = cluster.inventory.cluster.connection in LOCAL
+    turn = Semaphore(1 + (os.cpu_count() or 1) if is_local else len(hosts))
 
     def on(host: Host) -> Any:
-        with host_file(cluster, host, "expected") as file:
-            file.put(table)
-            words = ("--job", spec.name, "--expected", file.path, "--limit", str(limit))
+        with turn, ExitStack() as files:
+            if isinstance(expected, HostFile):
+                file = expected
+            else:
+                file = files.enter_context(host_file(cluster, host, "expected"))
+                file.put(expected)
+            words = ("--job", spec.name, "--expected", file.path, *options)
             return cluster.ask(host, "compare", *words, timeout=None)
 
     return cluster.on_all(on, hosts)

@@ -141,7 +141,7 @@ class ResultCommands(Commands):
             Hosts, "permanently lost hosts to leave out: h2; other hosts recount their files"
         ] = None,
     ) -> "Result[Verdict]":
-        """Recount all inputs serially, and compare every replica.
+        """Recount all inputs, and compare every replica.
 
         Exit codes: 0 all counts are equal, 1 some differ, 2 not all could be compared.
 

@@ -111,6 +111,8 @@ def test_upgrade_in_the_middle_of_a_job(
             until(lambda job=job: exists(old, job, "base"))
         old.fab("retract", "--input", f"{inputs[FINISHED]}/0.txt", "--job", FINISHED)
         (inputs[FINISHED] / "0.txt").unlink()
+        # ... which the new controller can verify on the old hosts
+        assert new.json("verify", "--job", FINISHED)["verdict"] == "valid"
         (inputs[REFUSED] / "0.txt").write_bytes(b"planning reads the beginning " * 2000 + b"\xff")
         (inputs[REFUSED] / "1.txt").write_bytes(b"words that are counted")
         count(old, REFUSED, inputs[REFUSED], code=1)

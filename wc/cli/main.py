@@ -91,7 +91,7 @@ def parser() -> argparse.ArgumentParser:
         ("windows", "print the most frequent words of each window of a stream"),
         ("dropped", "list the inputs of this origin that a stream has dropped"),
         ("count", "print the counts of words: a JSON list of them on standard input"),
-        ("recount", "count an origin's inputs serially, into a file"),
+        ("recount", "count an origin's inputs again, into a file"),
         ("compare", "compare this replica with expected counts, word by word"),
     ):
         sub = command(name, text)
@@ -101,6 +101,7 @@ def parser() -> argparse.ArgumentParser:
         if name == "recount":
             sub.add_argument("--out", required=True, help="output file (JSON)")
             sub.add_argument("--origin", default="", help="count the files of another origin")
+            sub.add_argument("--sum", nargs="+", help="count these origins, into lines of JSON")
         if name == "activate":
             sub.add_argument("--revision", type=int, help="start this revision of the files")
             sub.add_argument("--created", type=float, help="required creation time (Unix)")
@@ -113,6 +114,7 @@ def parser() -> argparse.ArgumentParser:
             sub.add_argument("--repair", action="store_true", help="run read repair first")
         if name == "compare":
             sub.add_argument("--expected", required=True, help="file of expected counts (JSON)")
+            sub.add_argument("--table", action="store_true", help="it has lines of JSON")
     repair = command("repair", "run read repair: copy deltas to replicas that lack them")
     repair.add_argument("--job", default="", help="the job's name (default: all jobs)")
     repair.add_argument("--source", action="append", help="copy from this replica (repeatable)")

@@ -23,7 +23,7 @@ from wc.core.config import Config
 from wc.core.links import without_secret
 from wc.jobs import manifest_file, tombstones
 from wc.jobs.folder import JobFolder, folders
-from wc.jobs.manifest import ManifestError
+from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.stream_manifest import StreamManifest
 from wc.replication import checkpoints
@@ -209,24 +209,36 @@ def _recount(cfg: Config, options: argparse.Namespace) -> Answer:
     def report(done: int) -> None:
         print(json.dumps({"done": done}), flush=True)
 
-    if options.origin in ("", cfg.host):
-        manifest = JobFolder(cfg.jobs / spec.name).manifest()
-    else:
-        copy = replica.job(spec.name).manifest_copy(options.origin)
-        if copy is None:
-            raise NoSuchJob(f"no manifest of {options.origin} here")
-        manifest = manifest_file.unpack(copy[1])
-    # Only replicas know which splits a stream has dropped.
-    dots = replica.job(spec.name).dot_sets(options.origin or cfg.host)
-    return compare.recount(manifest, spec, Path(options.out), report, dots.retracted)
+    store = replica.job(spec.name)
+
+    def inputs(origin: str) -> tuple[Manifest, bytes]:
+        if origin == cfg.host:
+            manifest = JobFolder(cfg.jobs / spec.name).manifest()
+        elif copy := store.manifest_copy(origin):
+            manifest = manifest_file.unpack(copy[1])
+            sealed = store.status([origin]).origins[origin]
+            if options.sum and (copy[0], manifest.total) != (sealed.revision, sealed.total):
+                raise NoSuchJob(f"no manifest of {origin} here that is up to date")
+        else:
+            raise NoSuchJob(f"no manifest of {origin} here")
+        # Only replicas know which splits a stream has dropped.
+        return manifest, store.dot_sets(origin).retracted
+
+    if options.sum:
+        return compare.recount_table(map(inputs, options.sum), spec, Path(options.out), report)
+    manifest, dropped = inputs(options.origin or cfg.host)
+    return compare.recount(manifest, spec, Path(options.out), report, dropped)
 
 
 def _compare(cfg: Config, options: argparse.Namespace) -> Answer:
     replica = _own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
-    expected = compare.read_expected(Path(options.expected))
-    store = replica.job(spec.name)
-    return {"host": cfg.host} | compare.compare(store, spec, expected, options.limit)
+    store, path = replica.job(spec.name), Path(options.expected)
+    if options.table:
+        answer = compare.compare_table(store, spec, path, options.limit)
+    else:
+        answer = compare.compare(store, spec, compare.read_expected(path), options.limit)
+    return {"host": cfg.host} | answer
 
 
 def _state(cfg: Config, options: argparse.Namespace) -> Answer:

@@ -1,4 +1,4 @@
-"""Verification: recount the inputs serially, and compare every word with a replica's counts.
+"""Verification: recount the inputs, and compare every word with a replica's counts.
 
 The recount is a separate implementation (wc/verify/serial_count.py), without splits, deltas or
 Redis. The comparison covers both forms of a replica's result: the merge of its deltas, and its
@@ -9,24 +9,25 @@ from __future__ import annotations
 
 import heapq
 import json
-import shutil
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import nullcontext
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 from typing import Any
+
+import msgspec
 
 from wc.backends.api import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.core.printable import printable
+from wc.counts.kernel import Tally
 from wc.inputs import storage
 from wc.jobs.manifest import Manifest
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream_manifest import StreamManifest
 from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
-from wc.verify import serial_count, tweets
+from wc.verify import all_cores, serial_count, tweets, word_table
+from wc.verify.serial_count import Part, Progress
 
 
 class NotVerifiable(Exception):
@@ -40,64 +41,75 @@ def recount(
     progress: Callable[[int], None] | None = None,
     dropped: bytes = b"",
 ) -> dict[str, Any]:
-    """Count an origin's inputs serially; write {word: count} as JSON to ``out``. ``dropped``:
-    bitmap of the splits that a stream has dropped.
+    """Count an origin's inputs; write {word: count} as JSON to ``out``. ``dropped``: bitmap of the
+    splits that a stream has dropped.
 
     Raises NotVerifiable if an input changed since the job, or cannot be read.
     """
-    groups: dict[int, list[Any]] = {1: manifest.live}
-    parts: dict[str, dict[tuple[int, int], int]] = {}
-    files: list[Any] = manifest.live
-    if isinstance(manifest, StreamManifest):
-        # Count each file once, and multiply by the number of times that it was an input.
-        groups, inputs = {}, manifest.counted(dropped)
-        files = list({file.path: file for file in inputs}.values())
-        for file, times in inputs.items():
-            if file.compression == "records":
-                parts.setdefault(file.path, {})[file.offset, file.length] = times
-            else:
-                groups.setdefault(times, []).append(file)
+    counts, answer = _recount([(manifest, dropped)], spec, out.parent, progress or (lambda _: None))
+    out.write_bytes(msgspec.json.encode(counts))
+    return answer
+
+
+def recount_table(
+    origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, out: Path, progress: Progress
+) -> dict[str, Any]:
+    """Do what `recount` does for several origins, each a manifest and its dropped splits. Write
+    the sum as a table (wc/verify/word_table.py)."""
+    counts, answer = _recount(origins, spec, out.parent, progress)
+    with out.open("wb") as table:
+        table.writelines(word_table.lines(counts))
+    return answer | {"tokens": counts.total()}
+
+
+def _recount(
+    origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
+) -> tuple[Counter[str], dict[str, Any]]:
+    # Count each file once, and multiply by the number of times that it was an input.
+    inputs: Counter[Any] = Counter()
+    files: list[Any] = []
+    for manifest, dropped in origins:
+        own: Iterable[Any] = manifest.live
+        if isinstance(manifest, StreamManifest):
+            own = manifest.counted(dropped)
+        inputs.update(own)
+        files += {file.path: file for file in own}.values()
     for file in files:
-        try:
-            status = storage.status(file.path)
-        except OSError as error:
-            # A store's error names the file itself.
-            reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
-            raise NotVerifiable(f"{reason}; {_update(spec)}") from None
-        if status != (file.size, file.mtime_ns):
-            raise NotVerifiable(
-                f"{printable(file.path)} changed since it was counted; {_update(spec)}"
-            )
+        _require_unchanged(file, spec)
+    groups: dict[int, list[tuple[Part, int]]] = {}
+    records: dict[str, dict[tuple[int, int], int]] = {}
+    for file, times in inputs.items():
+        if file.compression == "records":
+            records.setdefault(file.path, {})[file.offset, file.length] = times
+        else:
+            whole = Part(file.path, file.compression == "mark")
+            groups.setdefault(times, []).append((whole, file.size))
     counts: Counter[str] = Counter()
     try:
         for times, group in groups.items():
-            marked: set[str] = set()
-            paths = _paths(group, out.parent, marked)
-            once = serial_count.count_files(paths, spec.rule, spec.errors, progress, marked)
-            counts.update(once if times == 1 else {w: times * n for w, n in once.items()})
-        for path, batches in parts.items():
+            once = all_cores.count(group, spec.rule, spec.errors, folder, progress)
+            if times == 1 and not counts:
+                counts = once  # a copy would double the memory
+            else:
+                counts.update({word: times * n for word, n in once.items()})
+        for path, batches in records.items():
             words = tweets.count_records(path, batches, spec.errors, spec.rules)
             counts.update(words if spec.rules == 1 else serial_count.composed(words, spec.rules))
     except (OSError, ValueError) as error:
-        raise NotVerifiable("; ".join([str(error), *getattr(error, "__notes__", [])])) from None
-    out.write_text(json.dumps(counts))
-    return {"files": len(files), "bytes": sum(f.size for f in files), "words": len(counts)}
+        raise NotVerifiable(all_cores.reason(error)) from None
+    total = sum(file.size for file in files)
+    return counts, {"files": len(files), "bytes": total, "words": len(counts)}
 
 
-def _paths(files: Iterable[Any], folder: Path, marked: set[str]) -> Iterator[str]:
-    """Yield the files' paths; for a URL, that of a temporary copy. Add paths of files that begin
-    with a byte order mark to ``marked``."""
-    for file in files:
-        with NamedTemporaryFile(dir=folder) if storage.is_url(file.path) else nullcontext() as copy:
-            path = file.path
-            if copy:
-                with storage.open_file(file.path) as source:
-                    shutil.copyfileobj(source, copy)
-                copy.flush()
-                path = copy.name
-            if file.compression == "mark":
-                marked.add(path)
-            yield path
+def _require_unchanged(file: Any, spec: JobSpec) -> None:
+    try:
+        status = storage.status(file.path)
+    except OSError as error:
+        # A store's error names the file itself.
+        reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
+        raise NotVerifiable(f"{reason}; {_update(spec)}") from None
+    if status != (file.size, file.mtime_ns):
+        raise NotVerifiable(f"{printable(file.path)} changed since it was counted; {_update(spec)}")
 
 
 def _update(spec: JobSpec) -> str:
@@ -117,7 +129,7 @@ def compare(
     "different": number of differences; "differences": the first ``limit``, each [form, word,
     expected, found]}. In the form "extent" the word is the name of a field.
     """
-    merged = _merged(store, spec) if spec.has_deltas else None
+    merged = dict(_merged(store, spec).items()) if spec.has_deltas else None
     published = dict(store.published())
     top = _most_frequent(expected, spec.publish) if spec.publish else expected
     expected_extent = Extent(len(top), len(expected), spec.publish)
@@ -128,8 +140,9 @@ def compare(
         ("merged", expected, expected if merged is None else merged),
         ("published", top, published),
     ):
-        words = right.keys() | actual.keys()
-        different = sorted(word for word in words if right.get(word, 0) != actual.get(word, 0))
+        different = [word for word, count in right.items() if actual.get(word, 0) != count]
+        different += [word for word, count in actual.items() if count and word not in right]
+        different.sort()
         differences += [[form, w, right.get(w, 0), actual.get(w, 0)] for w in different]
     return {
         "merged": None if merged is None else len(merged),
@@ -139,20 +152,54 @@ def compare(
     }
 
 
-def _merged(store: ResultStore, spec: JobSpec) -> dict[str, int]:
+def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> dict[str, Any]:
+    """Do what `compare` does, with a table (wc/verify/word_table.py). Only a replica that differs
+    needs all words in memory."""
+    with path.open("rb") as table:
+        if answer := _without_differences(store, spec, word_table.columns(table)):
+            return answer
+        table.seek(0)
+        return compare(store, spec, word_table.add(Counter(), table), limit)
+
+
+def _without_differences(
+    store: ResultStore, spec: JobSpec, table: Iterable[word_table.Columns]
+) -> dict[str, Any] | None:
+    """Return the answer of `compare` if the replica is right, else None."""
+    merged = _merged(store, spec) if spec.has_deltas else None
+    published = dict(store.published())
+    # If a full set has the right counts, no word with a lower count than its last belongs in it.
+    least = min(published.values()) if 0 < spec.publish == len(published) else 0
+    frequent: dict[str, int] = {}
+    distinct = 0
+    for words, counts in table:
+        if merged is not None and list(map(merged.get, words)) != counts:
+            return None
+        frequent |= {word: n for word, n in zip(words, counts, strict=True) if n >= least}
+        distinct += len(words)
+    top = _most_frequent(frequent, spec.publish) if spec.publish else frequent
+    if published != top or store.extent() not in (None, Extent(len(top), distinct, spec.publish)):
+        return None
+    if merged is not None and len(merged) != distinct:
+        return None
+    in_merged = None if merged is None else distinct
+    return {"merged": in_merged, "published": len(published), "different": 0, "differences": []}
+
+
+def _merged(store: ResultStore, spec: JobSpec) -> Tally:
     view = View(spec.origins)
     view.refresh(store)
-    return dict(view.tally.items())
+    return view.tally
 
 
 def _most_frequent(counts: Mapping[str, int], limit: int) -> dict[str, int]:
     """Return the ``limit`` most frequent words. Of equal counts the greater word comes first, as in
     ZREVRANGE."""
     # Python compares strings by code point, which is the order of their UTF-8 bytes.
-    top = heapq.nlargest(limit, ((count, word) for word, count in counts.items()))
+    top = heapq.nlargest(limit, zip(counts.values(), counts, strict=True))
     return {word: count for count, word in top}
 
 
 def read_expected(path: Path) -> Counter[str]:
     """Read the sum of all recounts, as the controller has written it."""
-    return Counter(json.loads(path.read_text()))
+    return Counter(json.loads(path.read_bytes()))

@@ -1,9 +1,9 @@
 r"""A plain, serial word count, which shares no code with the counting that it checks.
 
 `verify` recounts all inputs with it and compares every word. So it is written to be obviously
-correct rather than fast, and imports nothing of `wc` but its other half, wc/verify/tweets.py,
-and Unicode's list of characters. Where possible it uses another method: lines instead of pieces,
-letters found within words.
+correct, and imports nothing of `wc` but its other half, wc/verify/tweets.py, and Unicode's list of
+characters. Where possible it uses another method: `str.split` and one `Counter` for all files, then
+the tokenizer's rules for each distinct word.
 """
 
 import bz2
@@ -13,11 +13,12 @@ import sys
 import zlib
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
+from contextlib import AbstractContextManager
 from functools import partial
 from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
-from itertools import groupby
-from typing import Any
-from unicodedata import category, normalize
+from itertools import filterfalse, groupby
+from typing import Any, NamedTuple
+from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
 from wc.verify import tweets
@@ -30,7 +31,7 @@ else:
 Progress = Callable[[int], None]
 """Called at intervals with the number of bytes read from disk, of all files so far."""
 
-CHUNK = 1 << 16  # compressed bytes
+CHUNK = 1 << 16  # bytes or characters that are read at a time
 DECOMPRESSORS: dict[str, Callable[[], Any]] = {
     "gzip": partial(zlib.decompressobj, 31),  # 31: with gzip's header and checksum
     "bzip2": bz2.BZ2Decompressor,
@@ -38,8 +39,17 @@ DECOMPRESSORS: dict[str, Callable[[], Any]] = {
     "zstd": zstd.ZstdDecompressor,
 }
 DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
-LONG_LINE = 1_000_000  # characters; longer lines are not split into a list of words
-REPORT_CHARACTERS = 4_000_000  # approximate interval between two calls of progress
+REPORT_CHARACTERS = 1_000_000  # approximate interval between two calls of progress
+
+
+class Part(NamedTuple):
+    """A file, or its bytes from `start` to `end`. `marked`: the part begins with a byte order mark,
+    which is not counted."""
+
+    path: str
+    marked: bool = False
+    start: int = 0
+    end: int | None = None
 
 
 def count_files(
@@ -53,20 +63,8 @@ def count_files(
 
     `marked`: paths of files that begin with a byte order mark, which is not counted.
     """
-    counts: Counter[str] = Counter()
-    done = 0  # bytes of the files before the current one
-    current = 0  # bytes of the current one
-
-    def report(read: int) -> None:
-        nonlocal current
-        current = read
-        if progress:
-            progress(done + read)
-
-    for path in paths:
-        counts.update(count_file(path, tokenizer, errors, report, marked=path in marked))
-        done, current = done + current, 0
-    return counts
+    parts = (Part(path, path in marked) for path in paths)
+    return count_parts(parts, tokenizer, errors, progress)
 
 
 def count_file(
@@ -82,35 +80,92 @@ def count_file(
     errors: "strict" or "replace". Raises OSError if the file cannot be read, ValueError (such as
     UnicodeDecodeError) for invalid content or an unknown tokenizer.
     """
+    return count_parts([Part(path, marked)], tokenizer, errors, progress)
+
+
+def count_parts(
+    parts: Iterable[Part],
+    tokenizer: str,
+    errors: str,
+    progress: Progress | None = None,
+    open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
+) -> Counter[str]:
+    """Return the counts of all parts together. Raises as `count_file` does."""
     if tokenizer not in _COUNTERS:
         raise ValueError(f"tokenizer {tokenizer!r}: one of {', '.join(_COUNTERS)} expected")
-    with open(path, "rb") as disk:
-        encoding = "utf-8-sig" if marked else "utf-8"
-        with TextIOWrapper(_plain(disk), encoding=encoding, errors=errors, newline="\n") as text:
+    add, apply_rules = _COUNTERS[tokenizer]
+    counts: Counter[str] = Counter()
+    done = 0  # bytes of the parts before the current one
+    unreported = 0  # characters
+
+    def read(characters: int) -> None:
+        nonlocal unreported
+        unreported += characters
+        if progress and unreported >= REPORT_CHARACTERS:
+            progress(done + disk.tell() - part.start)
+            unreported = 0
+
+    for part in parts:
+        encoding = "utf-8-sig" if part.marked else "utf-8"
+        with (
+            open_file(part.path) if open_file else open(part.path, "rb") as disk,
+            TextIOWrapper(_content(disk, part), encoding, errors, newline="\n") as text,
+        ):
             try:
-                counts = _COUNTERS[tokenizer](_lines(text, disk, progress))
+                add(counts, text, read)
             except ValueError as error:
-                error.add_note(f"while counting {path!r}")
+                error.add_note(f"while counting {part.path!r}")
                 raise
-            if progress:
-                progress(disk.tell())
-    return counts
+            done += disk.tell() - part.start
+    if progress:
+        progress(done)
+    return apply_rules(counts)
 
 
-def _plain(disk: BufferedReader) -> BufferedReader:
-    """Return a file's content as a stream, decompressed."""
+def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
+    """Cut a file into parts of `size` bytes or more. A compressed file and a table stay whole.
+
+    Each cut follows a byte of ASCII white space, so it is within no word and no character.
+    """
+    with open(whole.path, "rb") as disk:
+        if _compression(disk) or tokenizer.startswith("tweets"):
+            yield whole
+            return
+        part = whole
+        while True:
+            position = disk.seek(part.start + size)
+            while (data := disk.read(CHUNK)) and not re.search(rb"\s", data):
+                position += len(data)
+            if not (space := re.search(rb"\s", data)):
+                yield part
+                return
+            yield part._replace(end=position + space.end())
+            part = Part(whole.path, start=position + space.end())
+
+
+def _content(disk: BufferedReader, part: Part) -> BufferedReader:
+    """Return a part's content as a stream, decompressed."""
+    if part.start or part.end is not None:
+        disk.seek(part.start)
+        return disk if part.end is None else BufferedReader(_Chunks(_until(disk, part.end)))
+    kind = _compression(disk)
+    return BufferedReader(_Chunks(_streams(disk, kind))) if kind else disk
+
+
+def _compression(disk: BufferedReader) -> str:
     start = disk.peek(10)
     if start.startswith(b"\x1f\x8b"):
-        kind = "gzip"
-    elif start.startswith(b"\xfd7zXZ\x00"):
-        kind = "xz"
-    elif start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable
-        kind = "zstd"
-    elif re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start):
-        kind = "bzip2"
-    else:
-        return disk
-    return BufferedReader(_Chunks(_streams(disk, kind)))
+        return "gzip"
+    if start.startswith(b"\xfd7zXZ\x00"):
+        return "xz"
+    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable
+        return "zstd"
+    return "bzip2" if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start) else ""
+
+
+def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
+    while data := disk.read(min(CHUNK, end - disk.tell())):
+        yield data
 
 
 def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
@@ -145,43 +200,61 @@ class _Chunks(RawIOBase):
         return size
 
 
-def _lines(text: TextIOWrapper, disk: BufferedReader, progress: Progress | None) -> Iterator[str]:
-    unreported = 0  # characters
-    for line in text:
-        yield line
-        unreported += len(line)
-        if progress and unreported >= REPORT_CHARACTERS:
-            progress(disk.tell())
-            unreported = 0
+def _add_spaced(counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None]) -> None:
+    """Add the runs of characters between white space."""
+    rest = ""  # a word that may go on in the next block
+    while block := text.read(max(CHUNK, len(rest))):
+        words = (rest + block).split()
+        rest = "" if block[-1].isspace() else words.pop()
+        counts.update(words)
+        read(len(block))
+    counts.update(rest.split())
 
 
-def _whitespace(lines: Iterable[str]) -> Counter[str]:
-    counts: Counter[str] = Counter()
-    for line in lines:
-        if len(line) <= LONG_LINE:
-            counts.update(line.split())
-        else:
-            counts.update(match.group() for match in re.finditer(r"\S+", line))
+def _add_tweets(
+    counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None], rules: int = 2
+) -> None:
+    def lines() -> Iterator[str]:
+        for line in text:
+            yield line
+            read(len(line))
+
+    counts.update(tweets.count(lines(), rules))
+
+
+def _unchanged(counts: Counter[str]) -> Counter[str]:
     return counts
 
 
-def _letters(lines: Iterable[str]) -> Counter[str]:
-    # No letter is white space, so every run of letters lies within one word of _whitespace.
+def _letters(spaced: Counter[str]) -> Counter[str]:
+    # No letter is white space, so every run of letters lies within one spaced word.
     counts: Counter[str] = Counter()
-    for word, number in _whitespace(lines).items():
+    for word, number in spaced.items():
         for letters, run in groupby(word, str.isalpha):
             if letters:
                 counts["".join(run).lower()] += number
     return counts
 
 
-def _whitespace_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
-    return composed(_whitespace(line.replace("\ufeff", " ") for line in lines), rules)
+def _whitespace_2(counts: Counter[str], rules: int = 2) -> Counter[str]:
+    # These rules change only words with a byte order mark or with accents behind their letters.
+    wide = filterfalse(str.isascii, counts)
+    changed: Counter[str] = Counter()
+    for spaced in [word for word in wide if "\ufeff" in word or not is_normalized("NFC", word)]:
+        number = counts.pop(spaced)
+        for word in spaced.replace("\ufeff", " ").split():
+            changed[word] += number
+    counts.update(composed(changed, rules))
+    return counts
 
 
-def _letters_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
+def _letters_2(words: Counter[str], rules: int = 2) -> Counter[str]:
     counts: Counter[str] = Counter()
-    for spaced, number in _whitespace(lines).items():
+    for spaced, number in words.items():
+        if spaced.isascii():
+            for letters in re.findall("[a-z]+", spaced.lower()):
+                counts[letters] += number
+            continue
         word = spaced if rules == 2 else " ".join(_known_and_later(spaced)[::2])
         # A character's kind: Letter, Mark, joiner (J), another.
         kinds = "".join("J" if c in "\u200c\u200d" else category(c)[0] for c in word)
@@ -202,15 +275,7 @@ def _known_and_later(word: str) -> list[str]:
     return [word] if word.isascii() else later_character().split(word)
 
 
-def _tweets(lines: Iterable[str]) -> Counter[str]:
-    return tweets.count(lines, rules=1)
-
-
-def _tweets_2(lines: Iterable[str], rules: int = 2) -> Counter[str]:
-    return composed(tweets.count(lines), rules)
-
-
-def composed(counts: Counter[str], rules: int) -> Counter[str]:
+def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
     """Add up words that differ in how accents are written only: as letters or behind them."""
     sums: Counter[str] = Counter()
     for word, number in counts.items():
@@ -220,15 +285,16 @@ def composed(counts: Counter[str], rules: int) -> Counter[str]:
     return sums
 
 
-_COUNTERS: dict[str, Callable[[Iterable[str]], Counter[str]]] = {
-    "whitespace": _whitespace,
-    "letters": _letters,
-    "tweets-csv": _tweets,
+#: Each tokenizer's two steps: add a file's words to a sum; apply rules to the sum of all files.
+_COUNTERS: dict[str, tuple[Callable[..., None], Callable[[Counter[str]], Counter[str]]]] = {
+    "whitespace": (_add_spaced, _unchanged),
+    "letters": (_add_spaced, _letters),
+    "tweets-csv": (partial(_add_tweets, rules=1), _unchanged),
     # Of jobs with the rules number 2 and 3 (wc/text/tokenizers.py).
-    "whitespace-2": _whitespace_2,
-    "letters-2": _letters_2,
-    "tweets-csv-2": _tweets_2,
-    "whitespace-3": partial(_whitespace_2, rules=3),
-    "letters-3": partial(_letters_2, rules=3),
-    "tweets-csv-3": partial(_tweets_2, rules=3),
+    "whitespace-2": (_add_spaced, _whitespace_2),
+    "letters-2": (_add_spaced, _letters_2),
+    "tweets-csv-2": (_add_tweets, composed),
+    "whitespace-3": (_add_spaced, partial(_whitespace_2, rules=3)),
+    "letters-3": (_add_spaced, partial(_letters_2, rules=3)),
+    "tweets-csv-3": (_add_tweets, partial(composed, rules=3)),
 }

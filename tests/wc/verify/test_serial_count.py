@@ -74,6 +74,33 @@ def test_long_line(tmp_path):
     assert serial_count.count_file(str(path)) == {"a": 200_000, "bc": 200_000}
 
 
+@pytest.mark.parametrize("space", [" ", "\u3000"])
+def test_words_across_blocks(tmp_path, space):
+    # Given one line, with words that end at, behind and far behind the end of a block
+    size = serial_count.CHUNK
+    words = ["\xe9" * length for length in (size - 1, size, 1, size + 1, 5 * size, 2)]
+    path = tmp_path / "input"
+    path.write_bytes(space.join(words).encode())
+    assert serial_count.count_file(str(path)) == Counter(words)
+
+
+@on_disk
+@given(
+    given_.nasty_bytes,
+    st.integers(1, 9),
+    st.sampled_from(["whitespace", "letters", "whitespace-3", "letters-3"]),
+    st.booleans(),
+)
+@example(b"\xef\xbb\xbfa \xef\xbb\xbfb \x1f\x8b \xe2\x82 ", 1, "whitespace", True)
+@example(gzip.compress(b"a b c", mtime=0x20202020), 1, "whitespace", False)
+def test_the_parts_of_a_file_add_up_to_it(tmp_path, data, size, tokenizer, marked):
+    path = tmp_path / "input"
+    path.write_bytes(data)
+    parts = serial_count.cut(serial_count.Part(str(path), marked), tokenizer, size)
+    whole = serial_count.count_file(str(path), tokenizer, "replace", marked=marked)
+    assert serial_count.count_parts(parts, tokenizer, "replace") == whole
+
+
 def tweets(path, data):
     path.write_bytes(data)
     try:

@@ -1,0 +1,69 @@
+"""Several processes count what one would, and a failure of any of them is told."""
+
+import gzip
+import os
+from collections import Counter
+from contextlib import suppress
+
+import psutil
+import pytest
+
+from wc.verify import all_cores
+from wc.verify.serial_count import Part
+
+
+@pytest.fixture(autouse=True)
+def three_cores(monkeypatch):
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: {0, 1, 2})
+    monkeypatch.setattr(all_cores, "PART_BYTES", 100)
+
+
+def count(folder, contents, tokenizer="whitespace-3", progress=lambda _: None):
+    files = []
+    for number, content in enumerate(contents):
+        path = folder / f"{number}.txt"
+        files.append((Part(str(path)), path.write_bytes(content)))
+    return all_cores.count(files, tokenizer, "strict", folder, progress)
+
+
+def test_plain_and_compressed_files(tmp_path):
+    # Given one long line, with more words than a line of a table has, and two small files
+    text = " ".join(f"\xe9{number % 7000}" for number in range(20_000))
+    contents = [text.encode(), gzip.compress(text.encode()), b"", b'"\\ \0']
+    told = []
+    counts = count(tmp_path, contents, progress=told.append)
+    # Expect their sum, progress that rises to their size, and no file left behind
+    assert counts == Counter([*text.split() * 2, '"\\', "\0"])
+    assert told == sorted(told)
+    assert told[-1] == sum(map(len, contents))
+    assert len(list(tmp_path.iterdir())) == len(contents)
+
+
+def test_tweets_stay_whole(tmp_path):
+    content = b"id,text\n" + b'1,"a b\nc"\n' * 100
+    assert count(tmp_path, [content] * 2, "tweets-csv-3") == {"a": 200, "b\nc": 200}
+
+
+@pytest.mark.parametrize("bad", range(3))
+def test_the_bad_file_of_any_process_is_named(tmp_path, bad):
+    contents = [b"a" * 99 + (b"\xff" if number == bad else b"a") for number in range(3)]
+    with pytest.raises(ValueError, match="can't decode byte 0xff") as caught:
+        count(tmp_path, contents)
+    assert f"{bad}.txt" in all_cores.reason(caught.value)
+
+
+def test_a_killed_helper_is_an_error(tmp_path):
+    # Given helpers that wait for ever, as nobody writes to their input
+    (tmp_path / "text").write_bytes(b"a")
+    os.mkfifo(tmp_path / "pipe")
+    files = [(Part(str(tmp_path / name)), 100) for name in ("text", "pipe", "pipe")]
+    before = set(psutil.Process().children())
+
+    # If all are killed
+    def kill(_):
+        for helper in set(psutil.Process().children()) - before:
+            with suppress(psutil.NoSuchProcess):
+                helper.kill()
+
+    with pytest.raises(ValueError, match="killed by signal 9"):
+        all_cores.count(files, "whitespace", "strict", tmp_path, kill)

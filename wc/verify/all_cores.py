@@ -1,0 +1,151 @@
+"""Run the serial count (wc/verify/serial_count.py) on all cores, each with a share of the files.
+
+This process counts one share, and a helper each of the others. Helpers are new Pythons, as clients
+of stores do not survive a fork. A helper reads its share from standard input, and writes its counts
+to standard output. Standard error carries its progress, so it ends when nobody reads that any more.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from io import BufferedReader
+from pathlib import Path
+from tempfile import TemporaryFile
+from threading import Lock
+from typing import IO
+
+from wc.core.links import without_secret
+from wc.inputs import storage
+from wc.verify import serial_count, word_table
+from wc.verify.serial_count import Part, Progress
+
+#: Bytes that are worth a process. Larger files are cut into parts of this size.
+PART_BYTES = 4 << 20
+
+
+def count(
+    files: Sequence[tuple[Part, int]], tokenizer: str, errors: str, folder: Path, progress: Progress
+) -> Counter[str]:
+    """Return the counts of whole files, given with their bytes. Temporary files go to ``folder``.
+
+    Raises OSError and ValueError.
+    """
+    own, *others = _shares(files, tokenizer)
+    done, lock = [0] * (1 + len(others)), Lock()
+
+    def report(share: int, read: int) -> None:
+        with lock:
+            done[share] = read
+            progress(sum(done))
+
+    with ThreadPoolExecutor(len(done)) as threads, ExitStack() as stack:
+        helpers = []
+        for number, share in enumerate(others, start=1):
+            helper, table = stack.enter_context(_helper(share, tokenizer, errors, folder))
+            helpers.append((threads.submit(_follow, helper, partial(report, number)), table))
+        counts = _count(own, tokenizer, errors, str(folder), partial(report, 0))
+        for ended, table in helpers:
+            ended.result()
+            table.seek(0)
+            word_table.add(counts, table)
+    return counts
+
+
+def reason(error: Exception) -> str:
+    """Return an error's message with its notes, which name the file."""
+    return "; ".join([str(error), *getattr(error, "__notes__", [])])
+
+
+def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part]]:
+    """Deal the files out: each part goes to the share with the fewest bytes so far."""
+    processes = min(len(os.sched_getaffinity(0)), sum(size for _, size in files) // PART_BYTES)
+    if processes < 2:
+        return [[file for file, _ in files]]
+    shares: list[list[Part]] = [[] for _ in range(processes)]
+    loads = [0] * processes
+    for file, size in files:
+        stays_whole = size <= PART_BYTES or storage.is_url(file.path)
+        for part in [file] if stays_whole else serial_count.cut(file, tokenizer, PART_BYTES):
+            least = loads.index(min(loads))
+            shares[least].append(part)
+            loads[least] += (part.end or size) - part.start
+    return [share for share in shares if share]
+
+
+@contextmanager
+def _helper(
+    share: list[Part], tokenizer: str, errors: str, folder: Path
+) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
+    """Start a helper, and yield it with the file of its counts. Kill it at the end."""
+    with TemporaryFile(dir=folder) as request, TemporaryFile(dir=folder) as table:
+        request.write(json.dumps([share, tokenizer, errors, str(folder)]).encode())
+        request.seek(0)
+        command = [sys.executable, "-m", __name__]
+        helper = subprocess.Popen(command, stdin=request, stdout=table, stderr=subprocess.PIPE)
+        try:
+            yield helper, table
+        finally:
+            helper.kill()
+
+
+def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
+    """Pass a helper's progress on until it ends. Raises ValueError if it fails."""
+    last = ""
+    with helper:
+        for line in helper.stderr or ():
+            if line.strip().isdigit():
+                progress(int(line))
+            else:
+                last = line.decode(errors="replace").strip()
+    if helper.returncode < 0:
+        raise ValueError(f"a process of the recount was killed by signal {-helper.returncode}")
+    if helper.returncode:
+        raise ValueError(last)
+
+
+def _count(
+    share: list[Part], tokenizer: str, errors: str, folder: str, progress: Progress
+) -> Counter[str]:
+    # Errors name a part, so its name must have no secret.
+    named = [part._replace(path=without_secret(part.path)) for part in share]
+    paths = {name.path: part.path for name, part in zip(named, share, strict=True)}
+
+    @contextmanager
+    def open_file(name: str) -> Iterator[BufferedReader]:
+        path = paths[name]
+        if not storage.is_url(path):
+            with open(path, "rb") as file:
+                yield file
+            return
+        with TemporaryFile(dir=folder) as copy, storage.open_file(path) as source:
+            shutil.copyfileobj(source, copy)
+            copy.seek(0)
+            with open(copy.fileno(), "rb", closefd=False) as file:
+                yield file
+
+    return serial_count.count_parts(named, tokenizer, errors, progress, open_file)
+
+
+def _help() -> None:
+    rows, tokenizer, errors, folder = json.load(sys.stdin)
+    progress = partial(print, file=sys.stderr, flush=True)
+    try:
+        counts = _count([Part(*row) for row in rows], tokenizer, errors, folder, progress)
+    except (OSError, ValueError) as error:
+        sys.exit(reason(error))
+    sys.stdout.buffer.writelines(word_table.lines(counts))
+    sys.stdout.flush()
+    os._exit(0)  # freeing millions of words would take half a second
+
+
+if __name__ == "__main__":
+    _help()
