@@ -62,23 +62,24 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
         for text in decode_stream(pieces, errors):
             table.count(stream.feed(text))
         table.count(stream.finish())
-    if tokenizer_name.startswith("whitespace-"):
-        _compose(table, tokenizer_name)
-    packed = table.pack()
+    composes = tokenizer_name.startswith("whitespace-")
+    packed = _pack_composed(table, tokenizer_name) if composes else table.pack()
     table.clear()
     if not _spare:
         _spare.append(table)
     return packed
 
 
-def _compose(table: _kernel.Table, name: str) -> None:
-    """Replace the words of whitespace by those of its later rules."""
-    changed = changed_words(table.unusual(), name)
-    if changed:
-        counts = {word: table.get(word) for word in changed}
-        table.subtract(pack(counts))
-        for word, times in counts.items():
-            table.count(changed[word], times)
+def _pack_composed(table: _kernel.Table, name: str) -> bytes:
+    """Replace the words of whitespace by those of its later rules, and return their delta."""
+    packed, unusual = table.pack_with_unusual()
+    if not (changed := changed_words(unusual, name)):
+        return packed
+    counts = {word: table.get(word) for word in changed}
+    table.subtract(pack(counts))
+    for word, times in counts.items():
+        table.count(changed[word], times)
+    return table.pack()
 
 
 def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None:

@@ -16,7 +16,7 @@ from wc.jobs.splits import SharedFile, SharedSplit
 
 
 class SharedSplitReader(Iterator[bytes]):
-    """The bytes of a shared split in pieces of about 64 KB, or of one file where that is larger.
+    """The bytes of a shared split in pieces of about 256 KiB, or of one file where that is larger.
 
     Iterating raises OSError if a file cannot be opened or read, and InputChanged.
     """

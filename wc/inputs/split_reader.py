@@ -18,7 +18,7 @@ from wc.jobs.manifest import InputFile
 from wc.jobs.splits import FileSplit, SharedFile
 from wc.text.split_boundaries import find_boundary
 
-PIECE_BYTES = 64 * 1024
+PIECE_BYTES = 256 * 1024
 
 
 class InputChanged(OSError):
@@ -42,7 +42,7 @@ class BadInput(ValueError):
 
 
 class SplitReader(Iterator[bytes]):
-    """The bytes of the words that begin in a split, in order, in pieces of at most 64 KB.
+    """The bytes of the words that begin in a split, in order, in pieces of at most 256 KiB.
 
     Its file is closed at the end, at an error, and by ``close``. Raises ValueError for a part of a
     file that must be read whole. Iterating raises OSError if the file cannot be opened or read,

@@ -63,7 +63,7 @@ def test_a_byte_that_is_not_text_is_named_by_its_file(
 
 
 def test_pieces_are_of_moderate_size_and_no_file_stays_open(tmp_path: Path) -> None:
-    contents = [b"x" * size for size in (0, 1000, 200_000, *[3000] * 60, 0)]
+    contents = [b"x" * size for size in (0, 1000, 300_000, *[3000] * 200, 0)]
     pieces = SharedSplitReader(shared(tmp_path, contents))
     read = [next(pieces)]
     assert not [
@@ -71,7 +71,7 @@ def test_pieces_are_of_moderate_size_and_no_file_stays_open(tmp_path: Path) -> N
     ]
     read += pieces
     assert b"".join(read) == b"".join(content + b"\n" for content in contents)
-    assert len(read[0]) == 201_003
+    assert len(read[0]) == 301_003
     assert all(PIECE_BYTES <= len(piece) < PIECE_BYTES + 3001 for piece in read[1:-1])
 
 

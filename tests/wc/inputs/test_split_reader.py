@@ -56,13 +56,13 @@ def test_splits_of_a_file_add_up(tmp_path, data, size):
 
 def test_pieces_are_small_and_the_file_is_closed(tmp_path):
     path = tmp_path / "input"
-    path.write_bytes(b"word " * 100_000)
+    path.write_bytes(b"word " * 400_000)
     open_files = Path("/proc/self/fd")
 
     def opened():
         return sum(os.path.realpath(fd) == str(path) for fd in open_files.iterdir())
 
-    for split in splits(whole_file(path), 200_000):
+    for split in splits(whole_file(path), 800_000):
         sizes = [len(piece) for piece in SplitReader(split, splittable=True)]
         assert set(sizes[:-1]) == {PIECE_BYTES}
         assert 0 < sizes[-1] <= PIECE_BYTES

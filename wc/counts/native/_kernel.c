@@ -15,8 +15,8 @@
 
 #include "deltas/fold.h"
 #include "deltas/pack.h"
+#include "deltas/unusual.h"
 #include "scan/text.h"
-#include "table/unusual.h"
 
 typedef struct {
     PyObject_HEAD
@@ -290,23 +290,6 @@ Table_part(TableObject *self, PyObject *args)
 }
 
 static PyObject *
-Table_unusual(TableObject *self, PyObject *Py_UNUSED(ignored))
-{
-    if (begin(self))
-        return NULL;
-    uint8_t *text = NULL;
-    size_t room = 0, size = 0;
-    int failure;
-    Py_BEGIN_ALLOW_THREADS
-    failure = write_unusual(&self->table, &text, &room, &size);
-    Py_END_ALLOW_THREADS
-    self->busy = false;
-    PyObject *words = failed_with(failure) ? NULL : PyUnicode_FromStringAndSize((char *)text, (Py_ssize_t)size);
-    free(text);
-    return words;
-}
-
-static PyObject *
 Table_get(TableObject *self, PyObject *text)
 {
     Word word;
@@ -349,6 +332,8 @@ static PyMethodDef Table_methods[] = {
     {"subtract", (PyCFunction)Table_subtract, METH_O,
      "Subtract a delta's counts. Raises BadDelta, or ValueError for a negative count."},
     {"pack", (PyCFunction)Table_pack, METH_NOARGS, "Return all counts as one delta."},
+    {"pack_with_unusual", (PyCFunction)Table_pack_with_unusual, METH_NOARGS,
+     "Return pack(), and the words that normal form C may change or with a byte order mark, each with a newline."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
     {"top", (PyCFunction)Table_top, METH_O, "Return the k most frequent words, 0 for all."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
@@ -356,8 +341,6 @@ static PyMethodDef Table_methods[] = {
     {"part", (PyCFunction)Table_part, METH_VARARGS,
      "part(first, most): return (the next `first`, or 0 at the end; up to `most` words in descending order, "
      "as count, word, count, word, ...)."},
-    {"unusual", (PyCFunction)Table_unusual, METH_NOARGS,
-     "Return the words that normal form C may change, or with a byte order mark, each with a newline."},
     {"get", (PyCFunction)Table_get, METH_O, "Return the count of a word."},
     {NULL, NULL, 0, NULL},
 };

@@ -41,6 +41,13 @@ bits_in(uint64_t bits)
     return (unsigned)(bits * 0x0101010101010101u >> 56);
 }
 
+/* Return `yes` or `no` without a branch, for conditions that the processor cannot predict. */
+static inline uint32_t
+choose(bool condition, uint32_t yes, uint32_t no)
+{
+    return no ^ ((yes ^ no) & -(uint32_t)condition);
+}
+
 static inline uint64_t
 load8(const uint8_t *bytes)
 {

@@ -132,4 +132,23 @@ Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
     return packed;
 }
 
+static PyObject *
+Table_pack_with_unusual(TableObject *self, PyObject *Py_UNUSED(ignored))
+{
+    PyObject *packed = Table_pack(self, NULL), *words = NULL;
+    if (!packed)
+        return NULL;
+    Delta delta;
+    uint8_t *text = NULL;
+    size_t room = 0, size = 0;
+    (void)read_header((const uint8_t *)PyBytes_AsString(packed), (size_t)PyBytes_Size(packed), &delta);
+    if (!failed_with(write_unusual(&delta, &text, &room, &size)))
+        words = PyUnicode_FromStringAndSize((char *)text, (Py_ssize_t)size);
+    free(text);
+    PyObject *both = words ? PyTuple_Pack(2, packed, words) : NULL;
+    Py_DECREF(packed);
+    Py_XDECREF(words);
+    return both;
+}
+
 #endif

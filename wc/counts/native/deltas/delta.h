@@ -121,9 +121,9 @@ check_words(const Delta *delta)
     return NULL;
 }
 
-/* Read a delta and check all of it. Returns an error message, or NULL. */
+/* Read a delta's header, and find its columns. Returns an error message, or NULL. */
 static inline const char *
-read_delta(const uint8_t *at, size_t size, Delta *delta)
+read_header(const uint8_t *at, size_t size, Delta *delta)
 {
     if (size < HEADER)
         return "truncated: a delta has at least 40 bytes";
@@ -145,9 +145,16 @@ read_delta(const uint8_t *at, size_t size, Delta *delta)
     delta->lengths = delta->counts + delta->words * delta->count_width;
     delta->bytes = delta->lengths + delta->words * delta->length_width;
     delta->end = at + size;
+    return NULL;
+}
+
+/* Read a delta and check all of it. Returns an error message, or NULL. */
+static inline const char *
+read_delta(const uint8_t *at, size_t size, Delta *delta)
+{
     Sums sums;
-    const char *wrong = sum_columns(delta, &sums);
-    if (wrong)
+    const char *wrong = read_header(at, size, delta);
+    if (wrong || (wrong = sum_columns(delta, &sums)))
         return wrong;
     uint64_t left = (uint64_t)(delta->end - delta->bytes);
     if (sums.bytes != left)

@@ -38,7 +38,7 @@ sort_clusters(Table *table)
     for (size_t i = 1; i < all_slots(table); i++) {
         Entry *at = &table->entries[i], entry = *at;
         uint32_t hash = entry_hash(table, &entry);
-        bool is_lower = hash <= last && is_word(&entry) && is_word(at - 1);
+        bool is_lower = (hash <= last) & is_word(&entry) & is_word(at - 1);
         last = hash;
         if (LIKELY(!is_lower) || !is_before(table, &entry, hash, at - 1))
             continue;
@@ -80,7 +80,7 @@ order_words(Table *table, Packing *packing)
         sort_clusters(table);
     for (size_t i = 0; i < all_slots(table); i++) {
         const Entry *entry = &table->entries[i];
-        size_t length = entry->count ? length_of(entry) : 0;
+        size_t length = choose(entry->count, (uint32_t)length_of(entry), 0);
         most = entry->count > most ? entry->count : most;
         longest = length > longest ? length : longest;
         bytes += length;

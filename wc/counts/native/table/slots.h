@@ -73,7 +73,7 @@ is_far(const Entry *entry)
 static inline size_t
 length_of(const Entry *entry)
 {
-    return is_far(entry) ? entry->key.far.length : entry->key.bytes[INLINE_BYTES] - 1u;
+    return choose(is_far(entry), entry->key.far.length, entry->key.bytes[INLINE_BYTES] - 1u);
 }
 
 static inline const uint8_t *
@@ -91,7 +91,7 @@ word_of(const Table *table, const Entry *entry)
 static inline uint32_t
 entry_hash(const Table *table, const Entry *entry)
 {
-    return is_far(entry) ? entry->key.far.hash : short_hash(table->seed, &entry->key);
+    return choose(is_far(entry), entry->key.far.hash, short_hash(table->seed, &entry->key));
 }
 
 static inline size_t
