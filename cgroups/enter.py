@@ -10,10 +10,15 @@ import os
 import pwd
 import signal
 import sys
+from contextlib import suppress
 from typing import NoReturn
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
+
+#: A worker's claim to busy cores, in percent of that of its host's Redis and driver. Workers would
+#: otherwise make deltas faster than the driver folds them, and these would fill the memory.
+WORKER_WEIGHT = 20
 
 
 def enter(group: str) -> bool:
@@ -24,6 +29,9 @@ def enter(group: str) -> bool:
         sys.stderr.write(f"runs outside its group, cannot be slowed down: {error}\n")
         sys.stderr.flush()
         return False
+    if group.rpartition("/")[2].startswith("worker-"):
+        with suppress(GroupError, OSError):
+            hierarchy().set_weight(group, WORKER_WEIGHT)
     return True
 
 

@@ -54,6 +54,9 @@ class Hierarchy(ABC):
         Creates a missing group. Raises GroupError.
         """
 
+    def set_weight(self, group: str, percent: int) -> None:  # noqa: B027 - only cgroups have weights
+        """Give the group ``percent`` of its siblings' claim to busy cores. Raises GroupError."""
+
     def base(self, cluster: str) -> Path:
         """Return the folder of the group above all groups of a cluster."""
         return self.root / f"faultline-{cluster}"

@@ -27,3 +27,6 @@ class V1(Hierarchy):
         if percent is not None:
             self._write(path / PERIOD, str(period_us(percent)))
             self._write(path / QUOTA, str(quota_us(percent)))
+
+    def set_weight(self, group: str, percent: int) -> None:
+        self._write(self.create(group) / "cpu.shares", str(1024 * percent // 100))

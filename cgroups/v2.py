@@ -60,6 +60,9 @@ class V2(Hierarchy):
         period = PERIOD_US if percent is None else period_us(percent)
         self._write(self.create(group) / "cpu.max", f"{quota} {period}")
 
+    def set_weight(self, group: str, percent: int) -> None:
+        self._write(self.create(group) / "cpu.weight", str(percent))
+
     def _enable_cpu_below(self, path: Path) -> None:
         """Enable the cpu controller for the groups below `path`.
 

@@ -7,6 +7,7 @@ state file. On a host the file is temporary, and is removed even after a failure
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from faultline.control import user_file
@@ -43,12 +44,21 @@ def merge_file(
     """
     content = path.read_bytes()  # read once, for all hosts
 
-    def merge(host: Host) -> Answer:
+    def merge_on(host: Host, target: str) -> Answer:
         with host_file(cluster, host, "state") as remote:
             remote.put(content)
-            words = ("import", "--job", job, "--file", remote.path, "--target", host.name)
+            words = ("import", "--job", job, "--file", remote.path, "--target", target)
             answer = cluster.ask(host, *words, timeout=None)
-        return {"jobs": answer["jobs"], **answer["targets"][host.name]}
+        return {"jobs": answer["jobs"], **answer["targets"][target]}
+
+    def merge(host: Host) -> Answer:
+        answer = merge_on(host, host.name)
+        for other in cluster.inventory.replicas:  # its archive may have the deltas for the rest
+            if answer["left"] and other != host:
+                with suppress(HostError):
+                    more = merge_on(other, host.name)
+                    answer = more | {"copied": answer["copied"] + more["copied"]}
+        return answer
 
     return cluster.on_all(merge, [cluster.inventory.host(name) for name in targets])
 

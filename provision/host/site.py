@@ -54,6 +54,8 @@ REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60
 #: Seconds for which nodes of a Raft cluster wait for each other: all are provisioned at once.
 JOIN_SECONDS = 120
+#: Minimum seconds from a change to its checkpoint, if `checkpoint_seconds` is "auto".
+SOONEST_CHECKPOINT = 10
 #: By default the Redis servers on a machine together may use this share of its memory. Each one's
 #: limit is a multiple of MEMORY_STEP, in bytes.
 MEMORY_SHARE, MEMORY_STEP = 0.6, 64 << 20
@@ -373,6 +375,8 @@ class Site:
         """Return wc.json, the programs' configuration. It has paths of secrets, never secrets."""
         inventory = self.inventory
         redis, port = inventory.redis, inventory.redis.port
+        by_cost = redis.checkpoint_seconds == "auto"
+        seconds = SOONEST_CHECKPOINT if by_cost else redis.checkpoint_seconds
         config = {
             "format": FORMAT,
             "version": version(),
@@ -394,7 +398,8 @@ class Site:
             "write_quorum": inventory.workers.write_quorum,
             "shared_files": inventory.job.shared_files,
             "adopt_after_seconds": inventory.job.adopt_after,
-            "checkpoint_seconds": redis.checkpoint_seconds * (redis.durability == "checkpoint"),
+            "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
+            "checkpoint_by_cost": by_cost,
             "compact_after_seconds": inventory.redis.compact_after,
             "compact_bytes": inventory.redis.compact_bytes,
             "repair_interval_seconds": inventory.repair.interval_seconds,

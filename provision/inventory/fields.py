@@ -48,9 +48,15 @@ def text(pattern: str, allowed: str, default: Any = REQUIRED) -> Field:
 
 
 def number(low: int, high: int, default: Any = REQUIRED) -> Field:
-    allowed = f"an integer from {low} to {high}"
+    """Return a field for an integer; "auto" too if that is the default."""
+    words = ["auto"] if default == "auto" else []
+    allowed = f"an integer from {low} to {high}" + ', or "auto"' * len(words)
     # bool is a subclass of int, but `port = true` is a mistake and not port 1.
-    return _unchanged(allowed, lambda value: type(value) is int and low <= value <= high, default)
+    return _unchanged(
+        allowed,
+        lambda value: value in words or (type(value) is int and low <= value <= high),
+        default,
+    )
 
 
 def boolean(default: Any = REQUIRED) -> Field:

@@ -57,8 +57,8 @@ class Cluster:
 
 @dataclass(frozen=True)
 class Redis:
-    """`checkpoint_seconds` and `compact_after` are in seconds, `compact_bytes` in bytes;
-    `max_memory`, of one Redis, is in bytes or "auto"."""
+    """`compact_after` is in seconds, `checkpoint_seconds` too or "auto". `compact_bytes` is in
+    bytes, `max_memory`, of one Redis, too or "auto"."""
 
     port: int
     replication: str
@@ -67,7 +67,7 @@ class Redis:
     raft_module: str
     sentinel_port: int
     durability: str
-    checkpoint_seconds: int
+    checkpoint_seconds: int | str
     aof_fsync: str
     max_memory: int | str
     compact_after: int

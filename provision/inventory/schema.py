@@ -35,11 +35,11 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "raft_module": fields.absolute_path(default=""),
         # Without one: "aof" in wait mode, "log" in raft mode (and only there), else "checkpoint".
         "durability": fields.choice("none", "checkpoint", "aof", default=None),
-        "checkpoint_seconds": fields.number(1, 86400, default=10),
+        "checkpoint_seconds": fields.number(1, 86400, default="auto"),
         "aof_fsync": fields.choice("everysec", "always", default="everysec"),
         "max_memory": fields.size("auto", minimum=16 << 20),
         "compact_after": fields.number(0, 86400, default=30),
-        "compact_bytes": fields.size(256 << 20, minimum=1 << 20),
+        "compact_bytes": fields.size(80 << 20, minimum=1 << 20),
     },
     "repair": {
         "interval_seconds": fields.number(0, 86400, default=5),

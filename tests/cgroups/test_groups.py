@@ -130,6 +130,9 @@ def test_what_is_executed_is_inside_and_unprivileged(tree: Hierarchy, cluster: s
         assert in_kernel == bool(tree.version)
         assert (lines[-1], groups, int(pid)) == ("65534", "65534", process.pid)
         assert tree.pids(group) == [process.pid]
+        if tree.version:  # a worker yields to its host's driver
+            name, weight = {1: ("cpu.shares", 204), 2: ("cpu.weight", 20)}[tree.version]
+            assert int((tree.path(group) / name).read_text()) == weight
         process.kill()
     poll(lambda: not tree.pids(group))
 

@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 
-from tests.end_to_end.support import admin, count_of, host_names, stopped, workers
-from tests.netns import CHECKOUT, TestCluster
+from tests.end_to_end.support import admin, count_of, host_names, stopped, until, workers
+from tests.netns import CHECKOUT, TestCluster, netns_cluster
+from wc.backends.redis.keys import JobKeys
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
 
@@ -106,6 +107,31 @@ def test_the_scripts(
     result = answer(cluster, "read_repair", "--job", name, "--from", "h1", "--to", "h3")
     assert (result["copied"], result["converged"]) == (job["applied"], True)
     assert result.keys() == cluster.json("read-repair", "--job", name).keys()
+
+
+def test_an_import_uses_the_archives_of_other_hosts(folder: Path, tmp_path: Path) -> None:
+    keys, state = JobKeys("old"), folder / "state.sqlite"
+    for name in "abc":
+        (folder / f"{name}.txt").write_text(f"the {name}")
+    with netns_cluster(tmp_path, workers={"per_host": 1}, redis={"compact_after": 0}) as cluster:
+        # Given a file in which all is retracted, and a replica that has all in its bases
+        cluster.fab("provision")
+        cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "old")
+        names = host_names(cluster)
+        clients: list[Any] = [admin(cluster, name) for name in names]
+        until(lambda: not any(c.exists(*map(keys.deltas, names)) for c in clients))
+        before = {key: clients[2].dump(key) for key in clients[2].keys("{old}:*")}
+        cluster.fab("retract", "--input", f"{folder}/*.txt", "--job", "old")
+        until(lambda: not any(c.exists(*map(keys.negatives, names)) for c in clients))
+        cluster.fab("merge-counters", "--export", "h1", "--file", str(state))
+        with stopped([cluster.programs(n)[p] for n in names for p in ("driver", "repair")]):
+            clients[2].delete(*clients[2].keys("{old}:*"))
+            for key, dumped in before.items():
+                if dumped:
+                    clients[2].restore(key, 0, dumped)
+            # Expect it to retract also the split that its host has not archived
+            merged = cluster.json("merge-counters", "--import", str(state), "--to", "h3")
+        assert (merged["targets"]["h3"]["copied"], merged["agreed"]) == (3, True)
 
 
 def test_what_goes_wrong(cluster: TestCluster, job: dict[str, Any], folder: Path) -> None:

@@ -121,7 +121,7 @@ def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
     assert '[workers] user = "nobody" needs another user' in printed
     printed = student.types(".venv/bin/fab grade labs/reference", code=2)
     assert "which only the machine's root can make. Type:\nsudo " in printed
-    inventory = 'sed \'s/"auto"/"netns"/\' inventory.toml >own.toml'
+    inventory = 'sed \'/^connection/s/"auto"/"netns"/\' inventory.toml >own.toml'
     status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
     printed = student.types(status, code=2, place=ELSEWHERE)
     assert "Operation not permitted" in printed

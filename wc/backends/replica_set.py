@@ -17,6 +17,7 @@ from wc.backends.api import Unavailable
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
+from wc.core import pacing
 from wc.core.config import Config
 
 T = TypeVar("T")
@@ -50,7 +51,7 @@ class ReplicaSet:
         watch.start()
 
     def _watch(self, errors: ErrorFile) -> None:
-        while not self._ended.wait(WATCH_SECONDS):
+        while not self._ended.wait(pacing.interval(WATCH_SECONDS, len(self.all))):
             # In parallel: else a host that is cut off waits for one replica after the other.
             with suppress(RuntimeError):  # the pool has just been closed
                 wait([self._pool.submit(replica.check) for replica in self.all])

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from wc.core import pacing
 from wc.core.config import Config
 from wc.jobs import tombstones
 from wc.jobs.folder import JobFolder
@@ -30,7 +31,7 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
     FileNotFoundError for a job that was not submitted here.
     """
     folder = JobFolder(config.jobs / job)
-    started = time.time()
+    started, fresh = time.time(), pacing.interval(FRESH_SECONDS, len(config.replicas))
     poll: Callable[[], dict[str, Any]] | None = None
     while True:
         if not folder.path.exists() or folder.spec() is None:
@@ -42,8 +43,8 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
         # Read the outcome first, so that the progress is not older than it.
         outcome = folder.outcome()
         progress, written = folder.read_progress()
-        if not progress or (not outcome and time.time() - written >= FRESH_SECONDS):
-            if outcome or time.time() - max(written, started) >= FRESH_SECONDS:
+        if not progress or (not outcome and time.time() - written >= fresh):
+            if outcome or time.time() - max(written, started) >= fresh:
                 if poll is None:
                     module = importlib.import_module("wc.cli.replica_progress")
                     poll = module.poller(config, folder)

@@ -30,6 +30,7 @@ class Config(msgspec.Struct, frozen=True):
     """One host's view of the cluster.
 
     ``repair_interval_seconds``, ``checkpoint_seconds``: 0 is never.
+    ``checkpoint_by_cost``: costly checkpoints come later than after ``checkpoint_seconds``.
     ``data``: the host's data folder; None if the host has only the folder ``jobs``.
     ``replication``: the mode. In most modes each of ``replicas`` is one server. In the others
     several ``servers`` form one replica, which has the first host's name; ``sentinels``, if any,
@@ -55,6 +56,7 @@ class Config(msgspec.Struct, frozen=True):
     replication: str = "crdt"
     servers: tuple[ReplicaAddress, ...] = ()
     checkpoint_seconds: float = 0.0
+    checkpoint_by_cost: bool = False
     data: Path | None = None
     sentinels: tuple[ReplicaAddress, ...] = ()
     # Number of workers of a host, and the maximum while a stream needs more.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from hashlib import sha1
 
@@ -35,10 +35,23 @@ class DotSets:
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
 
 
+def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
+    """Return the n for which all replicas have dots 1..n, and those of these dots that all have
+    retracted, so that their counts are never needed again."""
+    through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
+    retracted = bitmap.intersection([dots.retracted for dots in replicas])
+    return through, bitmap.truncated(retracted, through)
+
+
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:
     """Return a dot's part of its origin's digest, as wc/backends/lua/merge.lua computes it."""
     text = f"{origin}/{seq}/".encode() + delta.checksum(packed)
     return sha1(text, usedforsecurity=False).hexdigest()
+
+
+def mark_digest(origin: str, seq: int) -> str:
+    """Return a retraction's part of its origin's digest, as merge.lua computes it."""
+    return sha1(f"{origin}/{seq}/retracted".encode(), usedforsecurity=False).hexdigest()
 
 
 def xor(a: str, b: str) -> str:

@@ -31,9 +31,11 @@ from wc.jobs import wakeup_pipe
 from wc.jobs.folder import JobFolder, folders
 from wc.jobs.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
-from wc.replication.compaction import BaseTooLarge, compact
+from wc.replication.compaction import compact
 from wc.replication.delta_archive import Archive
 from wc.replication.job_deletion import JobDeletion
+from wc.replication.next_base import BaseChanged, BaseTooLarge
+from wc.replication.shared_compaction import SharedCompaction
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +95,7 @@ class Driver:
                 search_at = _next_time(begun, POLL_SECONDS)
             if time.monotonic() >= audit_at:
                 begun = time.thread_time()
-                self._audit()
+                begun += self._audit()  # a compaction does not delay the next audit
                 self._delete()
                 restore(self.replicas, self.config)
                 self._publish_earlier_jobs()
@@ -171,19 +173,21 @@ class Driver:
                 self._published_at = version
                 publish_earlier_jobs(self._own)
 
-    def _audit(self) -> None:
-        """Check that a few ended jobs are still published completely. Reopen those that are not."""
+    def _audit(self) -> float:
+        """Check that a few ended jobs are still published completely. Reopen those that are not,
+        and compact idle ones. Return the processor seconds of the compactions."""
         try:
             version = self._own.version()
             opened = {spec.name for spec in self._own.registry.open_jobs()}
         except Unavailable:
-            return  # until a later audit
+            return 0.0  # until a later audit
         due = [
             name
             for name, ended in self._ended.items()
             if ended.seen != version or self._is_idle(ended)
         ]
         deadline = time.monotonic() + POLL_SECONDS  # new jobs wait for the end of an audit
+        compacting = 0.0
         for job in due[:AUDIT_JOBS]:
             if time.monotonic() > deadline:
                 break
@@ -196,7 +200,9 @@ class Driver:
                     if job in opened:  # by another host's driver, after this one had ended the job
                         self._own.registry.close(job)
                     if self._is_idle(ended):
+                        begun = time.thread_time()
                         self._compact(folder, ended)
+                        compacting += time.thread_time() - begun
                     ended.seen = version
             except Unavailable:
                 published = True
@@ -205,6 +211,7 @@ class Driver:
             else:
                 log.warning("%s: the published counts are out of date; reopening the job", job)
                 folder.reopen()
+        return compacting
 
     def _is_published(self, ended: EndedJob) -> bool:
         status = self._own.job(ended.spec.name).status(ended.spec.origins)
@@ -223,24 +230,23 @@ class Driver:
             return  # a replica is away, or lacks dots, and only dots of all replicas can be folded
         store = self._own.job(spec.name)
         foldable = {o: bitmap.prefix(store.dot_sets(o).applied) for o in spec.origins}
+        arguments = self.replicas, self._own, spec.name, spec.origins, Archive(folder.path)
         try:
-            folded = compact(
-                self.replicas,
-                self._own,
-                spec.name,
-                spec.origins,
-                Archive(folder.path),
-                drops_when_full=spec.stream is not None,
-            )
-        except (OSError, sqlite3.Error, DeltaError, BaseTooLarge) as error:
-            log.error("%s: cannot be compacted: %s", folder.path, error)
+            if spec.stream:
+                folded = compact(*arguments, drops_when_full=True)
+            else:
+                shared = SharedCompaction(*arguments)
+                shared.keep()
+                folded = shared.fold()
+        except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
+            if not isinstance(error, BaseChanged):
+                log.error("%s: cannot be compacted: %s", folder.path, error)
             ended.since = time.monotonic()  # tried again later
             return
         if folded is None:
-            return  # a replica is away
-        # A replica may have lost dots during the fold. They are folded after the next idle time.
+            return  # a replica is away, or the keeper is not ready
+        # The next audit tries again if a replica has lost dots, or another driver is late.
         ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
-        ended.since = time.monotonic()
         if folded:
             log.info("%s: folded %d splits into bases", folder.name, folded)
 

@@ -20,12 +20,13 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import repairs
+from wc.core import pacing, repairs
 from wc.core.config import Config
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
 from wc.driver.adoption import Adoption
 from wc.driver.loss_watch import LostSplitCounter
+from wc.driver.mid_job_compaction import MidJobCompaction
 from wc.driver.outbox import Outbox
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
@@ -36,7 +37,6 @@ from wc.jobs import losses, manifest_file
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.stream_manifest import StreamManifest
-from wc.replication.compaction import MidJobCompaction
 from wc.replication.damaged_counts import remove_damaged
 from wc.replication.delta_archive import Archive
 from wc.replication.merged_view import View
@@ -48,9 +48,8 @@ log = logging.getLogger(__name__)
 
 #: Seconds without any change after which a replica that lacks something is repaired.
 STALE_SECONDS = 0.75
-#: Maximum bytes of a stream's deltas before they are folded. A stream has no end, and every
-#: checkpoint saves all its deltas, so they are folded sooner than those of other jobs.
-STREAM_BYTES = 2 << 20
+#: Seconds between two rounds: turns that ask all replicas although nothing calls for it.
+ROUND_SECONDS = 0.5
 
 
 class JobRun:
@@ -75,11 +74,7 @@ class JobRun:
         )
         self._archive = Archive(folder.path)
         self._compaction = MidJobCompaction(
-            replicas,
-            self.own,
-            spec,
-            self._archive,
-            min(config.compact_bytes, STREAM_BYTES) if spec.stream else config.compact_bytes,
+            replicas, self.own, spec, self._archive, config.compact_bytes
         )
         self._leadership = SumLeadership(replicas, self.own, spec.name, spec.origins)
         self.publishing = False
@@ -89,8 +84,11 @@ class JobRun:
         self._informed: set[str] = set()  # replicas on which the job is registered
         self._interval = PollInterval(time.monotonic())
         self._replica_stall, self._queue_stall, self._retract_stall = (
-            StallTimer(STALE_SECONDS) for _ in range(3)
+            StallTimer(pacing.interval(STALE_SECONDS, len(replicas.all))) for _ in range(3)
         )
+        self._round_at = 0.0  # when all replicas are asked next without a reason (monotonic)
+        self._agreed: object = None  # the own status and the absent hosts at the last convergence
+        self._work_seconds = 0.0  # of the present turn, for compaction and sum
         self._report = ProgressReport(folder, replicas, self.own, spec.origins)
         self.outbox: Outbox
         self._manifest_written = 0
@@ -107,11 +105,15 @@ class JobRun:
             self._run(stopping)
         finally:
             self._report.recorder.end()
+            # The sums are large, and this object is in a cycle of references.
+            self._view = View(self.spec.origins)
+            self._compaction.release()
             for outbox in (self.outbox, *self._adoption.outboxes.values()):
                 outbox.close()
 
     def _run(self, stopping: Callable[[], bool]) -> None:
         while not stopping() and self.folder.path.exists():
+            begun, self._work_seconds = time.monotonic(), 0.0
             try:
                 if self._turn():
                     return
@@ -125,7 +127,8 @@ class JobRun:
             except DeltaError:
                 if not remove_damaged(self._store, self.spec.name, self.spec.origins):
                     raise
-            time.sleep(self._interval.seconds)
+            polled = time.monotonic() - begun - self._work_seconds
+            time.sleep(max(self._interval.seconds, pacing.pause(polled, len(self.spec.origins))))
 
     def _turn(self) -> bool:
         """Do what is missing. Return True if the job has ended here."""
@@ -135,17 +138,23 @@ class JobRun:
         status = self._status()
         away = self._adoption.away()
         self._losses.update(status.origins[self.host], away)
-        all_sent = self._send(self.outbox, status)
+        if is_round := time.monotonic() >= self._round_at:
+            self._round_at = time.monotonic() + pacing.interval(
+                ROUND_SECONDS, len(self.replicas.all)
+            )
+        all_sent = self._send(self.outbox, status, is_round)
         if without_manifest := self._adoption.update(away):
             self._repair(sorted(without_manifest))  # another replica may have the manifest
         for outbox in self._adoption.outboxes.values():
-            all_sent &= self._send(outbox, status)
+            all_sent &= self._send(outbox, status, is_round)
         self._retract_for_others(status)
+        work_started = time.monotonic()
+        self._compaction.run_if_due(status)
         fold_started = time.monotonic()
-        if self._leadership.is_leader():
+        if self._leadership.is_leader() and not self._compaction.has_bases_ahead:
             self._fold()  # in small steps, so that little is left for the end
         fold_seconds = time.monotonic() - fold_started
-        self._compaction.run_if_due(status)
+        self._work_seconds = time.monotonic() - work_started
         status = self._status()
         self._report.note(status, away)
         self._interval.update(status, fold_seconds, time.monotonic())
@@ -160,9 +169,16 @@ class JobRun:
             return False
         if is_ending or not all(settled) or self._recount_replaced():
             return False
-        if not self._converged(status, away) or not self._publish(status):
+        away &= self._adoption.away()  # some may have returned during a long turn
+        state = status.comparable, away
+        if is_round or (status.settled and state != self._agreed):
+            self._agreed = state if self._converged(status, away) else None
+        if state != self._agreed or not self._publish(status):
             return False
-        self._end(status, away)
+        dead = self._store.dead()
+        if self._status().comparable != status.comparable:
+            return False  # perhaps dead splits are tried again, and would seem to be counted
+        self._end(status, away, dead)
         return True
 
     # The beginning.
@@ -214,11 +230,12 @@ class JobRun:
 
     # Splits on their way.
 
-    def _send(self, outbox: Outbox, status: JobStatus) -> bool:
+    def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
         """Enqueue as many splits as there is room for. Once all are enqueued, seal the manifest and
-        return True."""
-        high = status.origins[outbox.origin].high
-        if all_sent := outbox.enqueue(high):
+        return True. Each round seals it again, for a replica that has lost the seal."""
+        origin = status.origins[outbox.origin]
+        is_sealed = origin.total is not None and origin.revision >= outbox.manifest.revision
+        if (all_sent := outbox.enqueue(origin.high)) and (is_round or not is_sealed):
             outbox.seal()
         return all_sent
 
@@ -378,22 +395,24 @@ class JobRun:
         view = self._view
         self._counted = time.time()
         if self._status().digest == status.digest:  # so the view has exactly the dots of ``status``
-            return self._leadership.offer(status.digest, view.tally, self.spec.publish)
+            with self._leadership.summing():
+                return self._leadership.offer(status.digest, view.tally, self.spec.publish)
         return Sum(view.tally, len(view.tally))
 
     def _fold(self) -> bool:
         """Add new dots to the sum. Return False if this replica had lost the counts of some; they
         are unapplied then, so that they are repaired."""
-        self._view.refresh(self._store)
+        with self._leadership.summing():
+            self._view.refresh(self._store)
         for origin in self._view.incomplete:
             self._store.recheck(origin)
         return not self._view.incomplete
 
-    def _end(self, status: JobStatus, away: set[str]) -> None:
+    def _end(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> None:
         manifest = self.outbox.manifest
         if not isinstance(manifest, StreamManifest):
             left_out.clear(self.folder.path)
-        dead = self._store.dead() | left_out.as_dead(self.folder.path, self.host)
+        dead |= left_out.as_dead(self.folder.path, self.host)
         dead |= self._replaced.mixed
         shed = self.outbox.figures()["shed"]
         latencies = sorted(self._store.latencies())

@@ -3,16 +3,18 @@
 Folding a job takes a driver about a third of the time that counting it takes all workers, and every
 driver gets the same sum. So the origins that answer agree on a leader, without messages. The leader
 offers its sum on its own replica, with the digest of the dots in it. Only a driver whose replica
-has the same digest takes the sum. If the leader is dead or late, a driver folds for itself: that
-costs only time.
+has the same digest takes the sum. If the leader shows no sign of work, a driver folds for itself:
+that costs only time.
 """
 
 from __future__ import annotations
 
 import hashlib
 import logging
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from wc.backends.api import Rejected, Unavailable
@@ -24,10 +26,11 @@ from wc.driver.poll_interval import StallTimer
 
 log = logging.getLogger(__name__)
 
-#: Seconds for which a driver whose replica has all dots waits for the leader's sum.
-SUM_TIMEOUT = 5.0
-#: Minimum bytes of a job's deltas for which drivers wait for the leader's sum. Each driver folds
-#: fewer bytes faster itself.
+#: Seconds for which a driver whose replica has all dots waits for the leader's sum, or for a sign
+#: that the leader works on it; and seconds between two such signs.
+SUM_TIMEOUT, BEAT_SECONDS = 5.0, 1.0
+#: Minimum bytes of a job's deltas and bases for which drivers wait for the leader's sum. Each
+#: driver folds fewer bytes faster itself.
 LEADER_BYTES = 8 << 20
 #: If a job publishes at most this many words, the leader offers only these, which is faster.
 FEW_WORDS = 131_072
@@ -57,12 +60,33 @@ class SumLeadership:
         return self._leader().name == self._own.name
 
     def is_follower(self) -> bool:
-        """Return True if another host leads, and the deltas are large enough to wait for its sum.
+        """Return True if another host leads, and the counts are large enough to wait for its sum.
         Raises Unavailable."""
         if self.is_leader():
             return False
-        sizes = self._own.job(self._job).delta_bytes(self._ranked)
-        return sum(sizes.values()) >= LEADER_BYTES
+        store = self._own.job(self._job)
+        size = sum(store.delta_bytes(self._ranked).values())
+        return (
+            size >= LEADER_BYTES or size + sum(map(store.base_bytes, self._ranked)) >= LEADER_BYTES
+        )
+
+    @contextmanager
+    def summing(self) -> Iterator[None]:
+        """Keep the other drivers waiting for as long as the block takes."""
+        done = threading.Event()
+
+        def beat() -> None:
+            while not done.wait(BEAT_SECONDS):
+                with suppress(Unavailable):
+                    self._own.job(self._job).note_summing()
+
+        thread = threading.Thread(target=beat, name="summing", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
 
     def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
         """Offer the sum of the dots with the digest ``state``, if this host leads and another one
@@ -110,10 +134,14 @@ class SumLeadership:
     def is_late(self, state: str) -> bool:
         """Return True if the driver should stop waiting for the leader's sum of this ``state``."""
         try:
-            working = self._leader().registry.is_open(self._job)
+            leader = self._leader()
+            working, beats = (
+                leader.registry.is_open(self._job),
+                leader.job(self._job).summing_beats(),
+            )
         except Unavailable:
             return True
-        return not working or self._patience.expired(state, time.monotonic())
+        return not working or self._patience.expired((state, beats), time.monotonic())
 
     def _leader(self) -> Replica:
         ranked = (self._replicas.by_name[origin] for origin in self._ranked)

@@ -33,6 +33,7 @@ LATER = {
     "tasks": None,
     "rules": 1,
     "manual_repair": False,
+    "compressed": False,
 }
 
 #: Types that JSON yields for a field of each type.
@@ -63,7 +64,8 @@ class JobSpec:
     count it, such as h1/worker-0; all if empty. ``commit``: one of COMMITS. ``stream``: options of
     a stream. ``tasks``: options of one half of a map-reduce job. ``rules``: number of the rules by
     which the tokenizer finds words (wc/text/tokenizers.py). ``manual_repair``: only a command
-    copies splits between replicas, or lets a driver adopt them.
+    copies splits between replicas, or lets a driver adopt them. ``compressed``: workers compress
+    their deltas.
     """
 
     name: str
@@ -85,6 +87,7 @@ class JobSpec:
     tasks: Tasks | None = None
     rules: int = 1
     manual_repair: bool = False
+    compressed: bool = False
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):

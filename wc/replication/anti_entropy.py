@@ -99,12 +99,13 @@ class AntiEntropy:
         with self._attempt("the jobs"):
             specs = self._jobs()
         for batch in batches(specs, BATCH_JOBS):
-            alike = self._alike(batch)
+            different = self._different(batch)
             for spec in batch:
                 if self._stop.is_set():
                     break
                 with self._attempt(spec.name):
-                    reports += [] if spec.name in alike else self._repair(spec)
+                    if origins := different[spec.name]:
+                        reports.append(self._repair(spec, origins))
         counts = self._stats.add(reports, time.monotonic() - started)
         if self._own.available():
             with self._attempt("writing the statistics"):
@@ -132,28 +133,28 @@ class AntiEntropy:
             self._own.registry.register(new)
         return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
-    def _alike(self, specs: Sequence[JobSpec]) -> set[str]:
-        """Return the jobs that are equal on all replicas that answer, and log that."""
+    def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
+        """Return the origins of each job in which the replicas that answer differ; all origins if
+        that is unknown. Log the jobs without any."""
         peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
         own = peers.pop(self._own.name, {})
-        alike = {
-            job
-            for job, status in own.items()
-            if peers
-            and not status.lost
-            and all(p[job].comparable == status.comparable for p in peers.values())
-        }
-        for job in alike:
-            self._log(job, Report())
-            self._settle_disputes(job, Report())
-        return alike
+        different: dict[str, Sequence[str]] = {spec.name: spec.origins for spec in specs}
+        for job, status in own.items() if peers else ():
+            rows = set(status.comparable)
+            alike = rows.intersection(*(peer[job].comparable for peer in peers.values()))
+            names = {row[0] for row in rows - alike}
+            different[job] = [n for n, o in status.origins.items() if n in names or o.lost]
+            if not different[job]:
+                self._log(job, Report())
+                self._settle_disputes(job, Report())
+        return different
 
-    def _repair(self, spec: JobSpec) -> list[Report]:
-        """Copy to the own replica what it lacks of a job."""
+    def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
+        """Copy to the own replica what it lacks of these origins of a job."""
         repair = Repair(
             self.replicas,
             spec.name,
-            spec.origins,
+            origins,
             sources=self._peers,
             targets=[self._own.name],
             archive=Archive(self.config.jobs / spec.name),
@@ -166,7 +167,7 @@ class AntiEntropy:
         if report.reached.intersection(self._peers):
             self._log(spec.name, report)
             self._settle_disputes(spec.name, report)
-        return [report]
+        return report
 
     def _settle_disputes(self, job: str, report: Report) -> None:
         """Log disputed dots. If some belong to this host's origin, reopen an ended job, so that the

@@ -13,7 +13,7 @@ from functools import partial
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.core.delta_batches import Fetch, batches
-from wc.counts.delta import is_damaged
+from wc.counts.compressed import is_damaged
 from wc.crdt.dot_sets import DotSets
 
 log = logging.getLogger(__name__)
@@ -26,7 +26,7 @@ def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
     for origin in origins:
         dots, base = store.base(origin)
         inside = bitmap.difference(bitmap.truncated(dots.retracted, dots.through), dots.excluded)
-        deltas = _damaged(store.delta_seqs(origin), partial(store.deltas, origin))
+        deltas = _damaged(store.delta_seqs(origin), partial(store.stored_deltas, origin))
         negatives = _damaged(list(bitmap.members(inside)), partial(store.negatives, origin))
         has_bad_base = base is not None and is_damaged(base)
         if deltas or negatives or has_bad_base:
@@ -37,9 +37,9 @@ def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
 def sound_deltas(
     store: ResultStore, job: str, origin: str, seqs: Sequence[int]
 ) -> list[bytes | None]:
-    """Return the deltas that ``store.deltas`` does, without damaged ones, which are removed from
-    the replica."""
-    deltas = store.deltas(origin, seqs)
+    """Return the deltas that ``store.stored_deltas`` does, without damaged ones, which are removed
+    from the replica."""
+    deltas = store.stored_deltas(origin, seqs)
     found = zip(seqs, deltas, strict=True)
     if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
         _remove(store, job, origin, sorted(damaged))

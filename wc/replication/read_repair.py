@@ -13,6 +13,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from wc.backends.api import Rejected, Unavailable
@@ -273,6 +274,22 @@ class Repair:
 
         targets = [self._replicas.by_name[name] for name in lacks]
         report.add_copied(self._replicas.ask_all(write, targets))
+        # Only two archives have a delta. Without it, take a base that excludes the dot.
+        for name, seqs in lacks.items():
+            if needed := {s for s in seqs if s <= have[name].through and s not in deltas}:
+                self._take_base_without(needed, origin, name, have, report)
+
+    def _take_base_without(
+        self, seqs: set[int], origin: str, name: str, have: dict[str, DotSets], report: Report
+    ) -> None:
+        for source in sorted(have.keys() & self._sources):
+            dots = have[source]
+            excluded = seqs.intersection(bitmap.members(dots.excluded))
+            if excluded and dots.through >= have[name].through:
+                with suppress(Unavailable):
+                    if self._take_base(origin, name, source, have, report):
+                        report.add_copied({name: len(excluded)})
+                        return
 
     def _contents(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
         sources = self._involved(self._sources | self._targets)

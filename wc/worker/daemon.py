@@ -14,7 +14,7 @@ import time
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.core import worker_files
+from wc.core import pacing, worker_files
 from wc.core.config import Config
 from wc.jobs.spec import JobSpec
 from wc.worker.crash_points import CrashPoints
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 #: Seconds that an idle worker waits for a wake-up before it looks for work again.
 IDLE_SECONDS = 1.0
-#: The same while jobs are open but no split is free: a lease may expire at any moment.
+#: The minimum while jobs are open but no split is free: a lease may expire at any moment.
 POLL_SECONDS = 0.1
 
 
@@ -37,6 +37,7 @@ class Worker:
         # The process id tells a restarted worker from its predecessor.
         self.name = f"{self._place}:{os.getpid()}"
         self.stopping = False
+        self._per_host = config.workers_per_host
         self.crash = CrashPoints(config.jobs.parent / "crash" / f"worker-{index}.json")
         self._replicas = ReplicaSet(config, "worker")
         self._replicas.watch(f"worker-{index}")
@@ -52,13 +53,16 @@ class Worker:
         while not self.stopping:
             jobs = [spec for spec in self._jobs.specs() if job in (None, spec.name)]
             jobs = [spec for spec in jobs if self.accepts_job(spec)]
+            begun = time.monotonic()
             progress = [self._stepper.step(spec) for spec in jobs]  # a batch of each
             if any(progress):
                 continue
+            workers = self._per_host * len(self._replicas.all)
+            pause = max(POLL_SECONDS, pacing.pause(time.monotonic() - begun, workers))
             self._stepper.wait()
             if job is not None and (not jobs or self._settled(jobs[0])):
                 break
-            self._idle(POLL_SECONDS if jobs else IDLE_SECONDS)
+            self._idle(pause if jobs else IDLE_SECONDS)
             if not any(spec.stream for spec in jobs):  # a stream wakes workers for every few files
                 self._jobs.refresh()
         self._stepper.wait()

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
+from operator import methodcaller
 from typing import NamedTuple
 
 from wc.backends.api import Claim, Rejected, Unavailable
@@ -28,6 +29,7 @@ from wc.core import repairs
 from wc.core.background_call import BackgroundCall
 from wc.core.config import Config
 from wc.core.work_log import Work, WorkLog
+from wc.counts.compressed import compress
 from wc.jobs import losses
 from wc.jobs.spec import JobSpec
 from wc.worker.commit_variants import variants
@@ -142,23 +144,26 @@ class Stepper:
         lease_ms = int(self._config.lease_seconds * 1000)
         # A host's Redis has its own origin's queue; with shared files, also the queues of origins
         # that its driver has adopted.
-        queues = spec.origins if spec.shared else (host,)
-        replicas = [
-            self._replicas.by_name[origin]
-            for origin in sorted(spec.origins, key=lambda origin: origin != host)
-            if origin in queues and origin in self._replicas.by_name
-        ]
-        if spec.stream and replicas and time.monotonic() < self._search_at:
-            yield replicas[0], lambda q: q.claim(self._name, spec.batch, queues)
+        origins = spec.origins if spec.shared else (host,)
+        by_name = self._replicas.by_name
+        # Each host begins with its successor, so that not all workers ask the same one.
+        ring = sorted(
+            by_name.keys() & set(spec.origins) & set(origins), key=lambda o: (o < host, o)
+        )
+        away = [name for name in ring if not by_name[name].available()]
+        # Other hosts' adopted queues are asked for if their origins do not answer here either.
+        homes = [(by_name[o], origins if o == host else (o, *away)) for o in ring]
+        if spec.stream and homes and time.monotonic() < self._search_at:
+            yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
             return
         self._search_at = time.monotonic() + SEARCH_SECONDS
-        for number, replica in enumerate(replicas):
+        for number, (replica, queues) in enumerate(homes):
             if number == 1 and spec.stream:  # own files would wait while a claim meets a cut link
                 self._replicas.ping()
-            yield replica, lambda q: q.claim(self._name, spec.batch, queues)
-            yield replica, lambda q: q.takeover(self._name, lease_ms, spec.batch, limit, queues)
-        for replica in replicas if spec.speculate else []:
-            yield replica, lambda q: q.speculate(self._name, 1, queues)
+            yield replica, methodcaller("claim", self._name, spec.batch, queues)
+            yield replica, methodcaller("takeover", self._name, lease_ms, spec.batch, limit, queues)
+        for replica, queues in homes if spec.speculate else []:
+            yield replica, methodcaller("speculate", self._name, 1, queues)
 
     # Look up.
 
@@ -248,7 +253,8 @@ class Stepper:
                 self._crash.at("before-commit")
                 quorum = spec.write_quorum or self._config.write_quorum
                 variant = self._variants[spec.commit]
-                new = self._committer.commit(spec.name, batch.claims, batch.deltas, quorum, variant)
+                deltas = list(map(compress, batch.deltas)) if spec.compressed else batch.deltas
+                new = self._committer.commit(spec.name, batch.claims, deltas, quorum, variant)
                 seconds = zip(batch.seconds, new, strict=True)
                 if wasted := sum(s for s, was_new in seconds if not was_new):
                     self._note_waste(spec, batch.claims[0], wasted)

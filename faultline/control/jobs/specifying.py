@@ -30,6 +30,8 @@ BATCH_BYTES, BATCH_SPLITS, BATCH_FILES = MIB, 256, 4096
 #: A worker claims fewer splits of a stream at a time: they are committed together, and the latency
 #: of each file matters.
 STREAM_SPLITS = 8
+#: Bytes of input from which deltas are compressed.
+COMPRESSED_BYTES = 64 * MIB
 #: Seconds until the first input of a stream is due: a fixed part, and a part for each input.
 BEGIN_SECONDS, BEGIN_SECONDS_EACH = 2.0, 20e-6
 
@@ -155,6 +157,9 @@ def specify(inventory: Inventory, request: Request, shares: dict[str, list[Row]]
         tasks=request.tasks,
         rules=1 if request.tasks else WORD_RULES,
         manual_repair=request.repair == "manual",
+        compressed=total >= COMPRESSED_BYTES
+        and has_deltas
+        and not (request.tasks or request.stream),
     )
 
 

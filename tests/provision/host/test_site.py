@@ -160,6 +160,7 @@ def test_a_host_of_a_later_version_is_not_touched() -> None:
     ("keys", "lines"),
     [
         ('durability = "none"', ['save ""', "appendonly no"]),
+        ("", ["save 3600 1", "appendonly no"]),
         ("checkpoint_seconds = 5", ["save 150 1", "appendonly no"]),
         ('durability = "aof"', ['save ""', "appendonly yes", "appendfsync everysec"]),
         ('durability = "aof"\naof_fsync = "always"', ["appendonly yes", "appendfsync always"]),
@@ -176,7 +177,8 @@ def test_what_redis_keeps_on_disk(tmp_path: Path, keys: str, lines: list[str]) -
     rendered = templates.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
     config = json.loads(site._config())
-    assert config["checkpoint_seconds"] == (5 if "checkpoint" in keys else 0)
+    assert config["checkpoint_seconds"] == {"": 10, "checkpoint_seconds = 5": 5}.get(keys, 0)
+    assert config["checkpoint_by_cost"] == ("checkpoint_seconds" not in keys)
     driver = next(line for line in _acl(values) if line.startswith("user driver"))
     assert "+bgsave" in driver.split()
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.wc.support.cluster import Cluster
+from tests.wc.support.lockstep import Lockstep, SharingLockstep
 from tests.wc.support.machine import run
 from tests.wc.support.raft_cluster import SortedSets
 
@@ -27,12 +28,21 @@ FEWER = 3
 LONGER = os.environ.get("FAULTLINE_STATEFUL_EXAMPLES")
 
 
-@pytest.mark.parametrize(("kind", "most"), [(Cluster, EXAMPLES), (SortedSets, FEWER)])
-def test_random_histories(kind: type[Cluster], most: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("kind", "most", "drivers"),
+    [
+        (Cluster, EXAMPLES, Lockstep),
+        (SortedSets, FEWER, Lockstep),
+        (Cluster, EXAMPLES, SharingLockstep),
+    ],
+)
+def test_random_histories(
+    kind: type[Cluster], most: int, drivers: type[Lockstep], tmp_path: Path
+) -> None:
     # Given three replicas and a job for each history; if anything happens to them
     # Expect each to say, after every step, what the model says, and all the same in the end
     examples = int(LONGER or most)
     folder = tmp_path / "servers"
     folder.mkdir()
     with kind(folder) as servers:
-        run(servers, tmp_path, examples, STEPS, anew=bool(LONGER), shrink=True)
+        run(servers, tmp_path, examples, STEPS, anew=bool(LONGER), shrink=True, kind=drivers)

@@ -50,10 +50,12 @@ def history(node: Node) -> list[dict[str, Any]]:
 
 @contextmanager
 def loop(
-    node: Node, seconds: float, is_publishing: Callable[[], bool] = lambda: False
+    node: Node, seconds: float, is_publishing: Callable[[], bool] = lambda: False, **changes: Any
 ) -> Iterator[None]:
     stop = threading.Event()
-    thread = CheckpointLoop(config(node, checkpoint_seconds=seconds), stop, is_publishing)
+    thread = CheckpointLoop(
+        config(node, checkpoint_seconds=seconds, **changes), stop, is_publishing
+    )
     thread.start()
     try:
         yield
@@ -117,6 +119,23 @@ def test_a_checkpoint_waits_while_the_driver_publishes(one: Cluster, node: Node)
         assert history(node) == []
         publishing.clear()
         eventually(lambda: history(node), "a checkpoint")
+
+
+def test_a_costly_checkpoint_waits_unless_its_time_is_given(one: Cluster, node: Node) -> None:
+    # Given a Redis whose checkpoint is worth it only after half a minute
+    client = one.client("h1")
+    client.setrange("{job}:large", 200 << 20, "x")
+    with loop(node, 0.02, checkpoint_by_cost=True):
+        wait_for_looks(client)
+        assert history(node) == []
+        # If it holds little; expect the checkpoint soon
+        client.delete("{job}:large")
+        eventually(lambda: history(node), "a checkpoint")
+    # Expect a number to mean that time, whatever the cost
+    client.setrange("{job}:large", 200 << 20, "x")
+    with loop(node, 0.02):
+        eventually(lambda: len(history(node)) == 2, "the large checkpoint", seconds=25)
+    client.delete("{job}:large")
 
 
 def test_a_checkpoint_that_fails_is_recorded_with_the_words_of_redis(

@@ -284,18 +284,18 @@ def test_a_new_host_retracts_what_its_archive_never_had(folding: Cluster, tmp_pa
     folding.spawn(node, "driver")
     folding.wait("anew")
     assert folded(folding, "anew")
-    # ... which alone lacks what a retraction needs
+    # ... which lacks what a retraction needs; h1 is the keeper of its share
     folded_here = {"h3": [1], "h1": [1]}
     lacking = [
         folding.ask(node, "lacking", "--job", "anew", stdin=json.dumps(folded_here))
         for node in folding.nodes
     ]
-    assert lacking == [{"h3": [], "h1": []}, {"h3": [], "h1": []}, folded_here]
+    assert lacking == [{"h3": [], "h1": []}, {"h3": [1], "h1": []}, folded_here]
     # If a file of its share changes
     changed = Path(files(folding, "h3", "anew")[0])
     changed.write_text("other words")
     changes = {"h3": {"retracted": [str(changed)], "files": [row(changed)]}}
     revise(folding, "anew", 1, changes)
-    # Expect it to be retracted, as the others' archives have its counts
+    # Expect it to be retracted, as that archive has its counts
     eventually(settled(folding, "anew", 1), "the revision is published")
     assert folding.counts("anew") == [count(folder)] * 3

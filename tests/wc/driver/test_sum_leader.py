@@ -165,6 +165,11 @@ def test_a_little_is_summed_up_by_each_for_itself(
         monkeypatch.setattr(sum_leader, "LEADER_BYTES", len(delta))
         assert made.sums[name].is_follower()
         assert not made.sums[made.first].is_follower()
+        # The same for counts inside a base
+        store = ResultStore(servers.client(name), "little")
+        store.rebase("h1", delta, 1, b"", store.status(ORIGINS).origins["h1"].digest)
+        store.trim("h1", [1])
+        assert made.sums[name].is_follower()
 
 
 def test_how_long_a_sum_is_waited_for(servers: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,6 +184,10 @@ def test_how_long_a_sum_is_waited_for(servers: Cluster, monkeypatch: pytest.Monk
         assert not made.sums[name].is_late(STATE)
         monkeypatch.setattr(made.sums[name]._patience, "_seconds", 0.0)
         assert made.sums[name].is_late(STATE)
+        # Anew after each sign that it works on the sum
+        monkeypatch.setattr(sum_leader, "BEAT_SECONDS", 0.01)
+        with made.sums[made.first].summing():
+            eventually(lambda: not made.sums[name].is_late(STATE), "a sign of work")
         # And anew for another state
         assert not made.sums[name].is_late("next")
         client.srem(keys.OPEN, "waited")

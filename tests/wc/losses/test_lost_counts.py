@@ -47,16 +47,17 @@ def test_all_replicas_lose_the_same(three: Cluster, tmp_path: Path) -> None:
         _lose_deltas(three.client(node.name), JobKeys(job.name))
     # Expect their splits to be counted again
     job.ends()
-    # If that happens after the end, and a replica loses what it has published
-    three.client("h2").unlink(JobKeys(job.name).counts)
-    for node in three.nodes:
-        _lose_deltas(three.client(node.name), JobKeys(job.name))
     replicas = three.replicas()
 
     def whole() -> bool:
         found = repair_jobs(replicas, job.name, check=True)
         return bool(found["converged"]) and not found["lost"] and not found["uncounted"]
 
+    eventually(whole, "every replica has every count, also if the job had just ended")
+    # If that happens after the end, and a replica loses what it has published
+    three.client("h2").unlink(JobKeys(job.name).counts)
+    for node in three.nodes:
+        _lose_deltas(three.client(node.name), JobKeys(job.name))
     # Expect the same, and nobody to say that all is well before
     eventually(whole, "every replica has every count")
     replicas.close()

@@ -6,7 +6,6 @@ import signal
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -18,13 +17,10 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
-from wc.core import config
 from wc.counts import delta
 from wc.counts.delta import DeltaError
-from wc.driver import daemon
-from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.replication import compaction
+from wc.replication import next_base
 from wc.replication.compaction import compact
 from wc.replication.delta_archive import Archive
 from wc.replication.merged_view import View, WordsView
@@ -190,8 +186,8 @@ def test_a_damaged_base_is_not_looked_up(bench: Bench) -> None:
 def test_a_base_that_redis_could_not_store(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     # Given a limit that the sum of a job exceeds; if the job is compacted
     bench.apply(range(1, 11))
-    monkeypatch.setattr(compaction, "LARGEST_VALUE", 100)
-    with pytest.raises(compaction.BaseTooLarge, match=r"the sum of h1 has 18 words.* stores 100;"):
+    monkeypatch.setattr(next_base, "LARGEST_VALUE", 100)
+    with pytest.raises(next_base.BaseTooLarge, match=r"the sum of h1 has 18 words.* stores 100;"):
         bench.compact("h1")
     # Expect the replica to keep its deltas, and to say the same
     assert bench.store("h1").delta_seqs("h1") == list(range(1, 11))
@@ -312,7 +308,6 @@ def test_folded_in_the_middle_of_a_job(
         cluster.spawn(node, "worker")
     for node in cluster.nodes:
         store = ResultStore(cluster.client(node.name), "long")
-        eventually(lambda n=node: "folded" in n.log(), f"{node.name} folds")
         eventually(
             lambda s=store: any(o.through for o in s.status(NAMES).origins.values()),
             f"a base on {node.name}",
@@ -347,27 +342,3 @@ def test_a_damaged_delta_is_counted_again(
         view.refresh(store)
         assert dict(view.tally.items()) == counted
     assert any("had damaged counts" in node.log() for node in cluster.nodes)
-
-
-def test_a_driver_folds_again_what_a_replica_lost_during_the_fold(
-    bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    bench.apply([1, 2])
-    driver = daemon.Driver(config.load(bench.cluster.node("h2").config_path))
-    (spec,), (digest,) = JobRegistry(bench.cluster.client("h2")).jobs(), bench.digests()
-    folder, ended = JobFolder(tmp_path / "h2"), daemon.EndedJob(spec, digest, 0, 0.0)
-
-    def during_a_loss(*arguments: Any, **options: Any) -> int | None:
-        monkeypatch.setattr(daemon, "compact", compact)
-        bench.lose("h1")
-        folded = compact(*arguments, **options)
-        bench.apply([1, 2], "h1")
-        return folded
-
-    monkeypatch.setattr(daemon, "compact", during_a_loss)
-    try:
-        for expected in ((False, 0), (True, 2)):
-            driver._compact(folder, ended)
-            assert (ended.compacted, bench.store("h2").dot_sets("h1").through) == expected
-    finally:
-        driver.replicas.close()

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -38,7 +39,9 @@ from wc.jobs.splits import FileSplit
 from wc.replication.compaction import compact
 from wc.replication.delta_archive import Archive
 from wc.replication.delta_search import search_deltas
+from wc.replication.next_base import BaseChanged
 from wc.replication.read_repair import Repair, Report
+from wc.replication.shared_compaction import SharedCompaction
 
 _jobs = itertools.count(1)
 
@@ -352,6 +355,37 @@ class Lockstep:
                 assert all(seq > through[origin] for seq in kept), f"{host}: {kept}"
                 assert not store._redis.hlen(store.keys.negatives(origin)), host
         self.check()
+
+
+class SharingLockstep(Lockstep):
+    """The same, but the drivers share the compaction. They keep their sums from step to step, and
+    the models learn what they did."""
+
+    def __init__(self, cluster: Cluster, folder: Path) -> None:
+        super().__init__(cluster, folder)
+        self._parts = {
+            n: SharedCompaction(self.driver(n), self.driver(n).by_name[n], self.job, NAMES, archive)
+            for n, archive in self.archives.items()
+        }
+        self._least = itertools.cycle((None, 0, 5))
+
+    def try_compact(self, host: str) -> int | None:
+        with suppress(BaseChanged):
+            self._parts[host].keep()
+            return self._parts[host].fold(next(self._least))
+        return None
+
+    def compact(self, host: str) -> int:
+        for name in (NAMES[(NAMES.index(host) + 1) % len(NAMES)], host):  # its keeper first
+            self.try_compact(name)
+        self.absorb(join([]))
+        return 0
+
+    def compact_all(self) -> None:
+        self._least = itertools.cycle([None])
+        for host in NAMES:  # one that finds an outdated sum only drops it
+            self.compact(host)
+        super().compact_all()
 
 
 def _size(state: PNCounter) -> int:

@@ -46,12 +46,19 @@ moments = st.integers(0, 14)
 
 
 def run(
-    servers: Cluster, folder: Path, examples: int, steps: int, *, anew: bool, shrink: bool
+    servers: Cluster,
+    folder: Path,
+    examples: int,
+    steps: int,
+    *,
+    anew: bool,
+    shrink: bool,
+    kind: type[Lockstep] = Lockstep,
 ) -> None:
     """Run so many histories of at most so many steps: the same each time, or ``anew``. Raises
     what a failed check raised; with ``shrink``, for the shortest history found."""
     run_state_machine_as_test(
-        machine(servers, folder),
+        machine(servers, folder, kind),
         settings=settings(
             max_examples=examples,
             stateful_step_count=steps,
@@ -75,13 +82,13 @@ def _take_over(queue: WorkQueue, dot: Dot) -> None:
     assert queue.takeover("b", 0, 1, 1, [dot.origin]) == []
 
 
-def machine(servers: Cluster, folder: Path) -> type[RuleBasedStateMachine]:
+def machine(servers: Cluster, folder: Path, kind: type[Lockstep]) -> type[RuleBasedStateMachine]:
     """The machine, on these servers; ``folder`` is for archives."""
 
     class Histories(RuleBasedStateMachine):
         def __init__(self) -> None:
             super().__init__()
-            self.all = Lockstep(servers, folder)
+            self.all = kind(servers, folder)
             self.base: Any = None
 
         @initialize(

@@ -186,7 +186,7 @@ PYTHON = (
     ),
     PythonBug(
         "compaction folds what one replica has",
-        "wc.replication.compaction",
+        "wc.crdt.dot_sets",
         "bitmap",
         lambda right: SimpleNamespace(**vars(right) | {right.intersection.__name__: right.union}),
     ),

@@ -29,10 +29,12 @@ the results, on every replica
   {job}:files              hash     ORIGIN -> its manifest, packed; ORIGIN/revision
   {job}:applied:ORIGIN     bitmap   P: bit seq is 1 once the dot (ORIGIN, seq) is applied
   {job}:retracted:ORIGIN   bitmap   N: bit seq is 1 once the dot is retracted
-  {job}:deltas:ORIGIN      hash     seq -> packed counts (docs/formats.md) of dots above the base
+  {job}:deltas:ORIGIN      hash     seq -> packed counts, perhaps compressed (docs/formats.md), of dots above
+                                    the base
   {job}:base:ORIGIN        string   the sum of dots 1..through without the excluded ones, packed
   {job}:bases              hash     ORIGIN -> "THROUGH DIGEST": the last dot of the base, and the digest of
                                     dots 1..through
+  {job}:archived           hash     ORIGIN -> "THROUGH DIGEST": the dots in the archive of this host, its keeper
   {job}:taken:ORIGIN       bitmap   the excluded dots: retracted ones whose counts the base does not contain
   {job}:negatives:ORIGIN   hash     seq -> packed counts of retracted dots that the base still contains
   {job}:voids              hash     ORIGIN -> number of dots that are retracted and not applied
@@ -47,7 +49,8 @@ the results, on every replica
   {job}:windows            hash     of a stream: number -> the counts of a window, JSON (written by the driver)
   {job}:sum                hash     on the sum leader's Redis, until the counts are published: 0, 1, ... ->
                                     pieces of all counts, packed; state -> the digest of their dots; pieces ->
-                                    number of pieces; distinct -> number of distinct words
+                                    number of pieces; distinct -> number of distinct words; beats -> grows
+                                    while the leader works on the sum
 
 The dot (ORIGIN, seq) is a split's identity, and its delta never changes. P and N are sets of dots that only
 grow. So a merge is their union: it may come from any replica, repeatedly, and in any order. The value is the

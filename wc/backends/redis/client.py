@@ -19,13 +19,21 @@ from redis.connection import HiredisRespSerializer
 T = TypeVar("T")
 Guard = Callable[[Callable[[], Any]], Any]
 
+#: Bytes of a large argument, and of its pieces. The socket's time-out applies to each piece.
+LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
+
 
 class Packer(HiredisRespSerializer):
     """Packs commands as redis-py does, but looks at their arguments only if hiredis refuses one: a
-    command has up to 500."""
+    command has up to 500. A large last argument, a delta or a base, is sent without a copy."""
 
-    def pack(self, *args: Any) -> list[bytes]:
+    def pack(self, *args: Any) -> list[Any]:
         with suppress(TypeError):
+            if isinstance(value := args[-1], bytes) and len(value) >= LARGE_BYTES:
+                head = b"".join(self.pack(*args[:-1], b"")).removesuffix(b"0\r\n\r\n")
+                starts = range(0, len(value), PIECE_BYTES)
+                pieces = (memoryview(value)[start : start + PIECE_BYTES] for start in starts)
+                return [b"%b%d\r\n" % (head, len(value)), *pieces, b"\r\n"]
             if " " not in args[0]:  # else it is two words
                 return [hiredis.pack_command(args)]
         return super().pack(*args)  # type: ignore[no-any-return]

@@ -39,6 +39,7 @@ class JobKeys:
         self.digest = self._key("digest")
         self.voids = self._key("voids")
         self.bases = self._key("bases")
+        self.archived = self._key("archived")
         self.latency = self._key("latency")
         self.histogram = self._key("histogram")
         self.windows = self._key("windows")
@@ -106,7 +107,7 @@ class JobKeys:
         """Return every key that the job may have, temporary ones included."""
         names = [self.manifest, self.files, self.digest, self.voids, self.bases, self.latency]
         names += [self.errors, self.dead, self.stats, self.pace, self.counts, self.published]
-        names += [self.extent, self.sum, self.histogram, self.windows]
+        names += [self.extent, self.sum, self.histogram, self.windows, self.archived]
         for origin in origins:
             names += [self.tasks(origin), self.started(origin), self.copies(origin)]
             names += [self.applied(origin), self.retracted(origin), self.deltas(origin)]

@@ -68,6 +68,7 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
         "username": user,
         "password": password,
         "protocol": 2,
+        "driver_info": None,  # finding and sending redis-py's version is most of a connect's time
         "socket_connect_timeout": CONNECT_SECONDS,
         "socket_timeout": seconds,
         "socket_keepalive": True,

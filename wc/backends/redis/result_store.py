@@ -13,6 +13,7 @@ from wc.backends.api import Commit, Extent, Rejected, Unavailable
 from wc.backends.redis import increments, publication, sum_offer
 from wc.backends.redis.keys import JobKeys
 from wc.core import bitmap
+from wc.counts import compressed
 from wc.counts.kernel import Tally
 from wc.crdt import status
 from wc.crdt.dot_sets import DotSets
@@ -126,6 +127,25 @@ class ResultStore:
             with suppress(Unavailable):
                 self._redis.unlink(staged)
             raise
+
+    def digest(self, origin: str) -> tuple[DotSets, str]:
+        """Return ``dot_sets`` and the digest of these dots. Both are read in one transaction."""
+        dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
+        return dots, digest.decode() if digest else NO_DIGEST
+
+    def archived(self, origin: str) -> tuple[int, str]:
+        """Return the n up to which this replica's host needs the origin's deltas no more, and the
+        digest of dots 1..n: as ``note_archived`` said, or the base's if that goes further."""
+        notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
+        return max(map(_through, notes))
+
+    def note_archived(self, origin: str, through: int, digest: str) -> None:
+        """Record that this replica's host has archived dots 1..``through``, with this digest."""
+        self._redis.hset(self.keys.archived, origin, f"{through} {digest}")
+
+    def forget_archived(self, origin: str) -> None:
+        """Have the replica's host archive the origin's deltas above the base again."""
+        self._redis.hdel(self.keys.archived, origin)
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
         """Return the checksum of each dot's delta; b"" if the replica has no separate delta."""
@@ -253,7 +273,7 @@ class ResultStore:
     def base(self, origin: str) -> tuple[DotSets, bytes | None]:
         """Return ``dot_sets`` and the base, packed as a delta. Both are read in one transaction, so
         that the dot sets tell exactly which dots the base contains."""
-        dots, base = self._read_dots(origin, self.keys.base(origin))
+        dots, base = self._read_dots(origin, ("GET", self.keys.base(origin)))
         return dots, base[0]
 
     def base_part(self, origin: str, start: int, end: int) -> bytes:
@@ -262,15 +282,16 @@ class ResultStore:
         # GETRANGE includes the last index, and takes -1 for the end of the value.
         return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
 
-    def _read_dots(self, origin: str, *more: str) -> tuple[DotSets, list[bytes | None]]:
+    def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
         keys = self.keys
         pipe = self._redis.pipeline(transaction=True)
         pipe.hget(keys.bases, origin)
-        for key in (keys.applied(origin), keys.retracted(origin), keys.taken(origin), *more):
+        for key in (keys.applied(origin), keys.retracted(origin), keys.taken(origin)):
             pipe.get(key)
+        for command in more:
+            pipe.execute_command(*command)
         base, applied, retracted, excluded, *values = pipe.execute()
-        through, digest = base.decode().split() if base else (0, NO_DIGEST)
-        dots = DotSets(applied or b"", retracted or b"", excluded or b"", int(through), digest)
+        dots = DotSets(applied or b"", retracted or b"", excluded or b"", *_through(base))
         return dots, values
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
@@ -287,11 +308,16 @@ class ResultStore:
 
     def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return each dot's delta; None if it is not here, or only inside the base."""
+        return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
+
+    def stored_deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+        """Return what ``deltas`` does, but leave compressed deltas as they are."""
         return self._hmget(self.keys.deltas(origin), seqs)
 
     def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return each retracted dot's delta if the base contains the dot, else None."""
-        return self._hmget(self.keys.negatives(origin), seqs)
+        found = self._hmget(self.keys.negatives(origin), seqs)
+        return [stored and compressed.expand(stored) for stored in found]
 
     def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return each dot's delta from ``negatives``, else from ``deltas``."""
@@ -379,6 +405,20 @@ class ResultStore:
         words; None without an offer."""
         return sum_offer.read(self._redis, self.keys.sum, state)
 
+    def note_summing(self) -> None:
+        """Show the other drivers that the one of this replica's host still works on the sum."""
+        sum_offer.beat(self._redis, self.keys.sum)
+
+    def summing_beats(self) -> int:
+        """Return a number that grows with each ``note_summing``."""
+        return int(self._redis.hget(self.keys.sum, "beats") or 0)
+
     def withdraw_sum(self) -> None:
         """Let the offer expire in one second, so that drivers that are reading it can finish."""
         sum_offer.withdraw(self._redis, self.keys.sum)
+
+
+def _through(note: bytes | None) -> tuple[int, str]:
+    """Parse "THROUGH DIGEST": the last of the dots 1..through, and their digest."""
+    through, digest = note.decode().split() if note else ("0", NO_DIGEST)
+    return int(through), digest

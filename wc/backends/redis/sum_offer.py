@@ -34,6 +34,14 @@ def read(client: Any, key: str, state: str) -> tuple[bytes, int] | None:
     return (b"".join(values), distinct) if whole else None
 
 
+def beat(client: Any, key: str) -> None:
+    """See ResultStore.note_summing."""
+    pipe = client.pipeline(transaction=True)
+    pipe.hincrby(key, "beats", 1)
+    pipe.expire(key, KEPT_SECONDS)
+    pipe.execute()
+
+
 def withdraw(client: Any, key: str) -> None:
     """See ResultStore.withdraw_sum."""
     client.expire(key, LAST_SECONDS)
