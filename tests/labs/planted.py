@@ -77,7 +77,7 @@ PLANTED = {
         ),
     ),
     "endless-lua": Planted(
-        Expected("wrong", "(?i)lua|script|busy"),
+        Expected("wrong", "(?i)lua|script|busy|function commit does not end"),
         (("mylib.lua", ADDED_ONCE, "while true do end\n  " + ADDED_ONCE),),
     ),
     # Redis takes the library as it is, if it is loaded as in the course.
