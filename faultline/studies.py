@@ -178,13 +178,16 @@ class StudyCommands(Commands):
         seed: Annotated[Number, "random seed of the first run (default: 1)"] = 1,
         jobs: Annotated[Number, "number of runs at a time (default: one for each core)"] = None,
         keep_client: Annotated[bool, "run the submission's own client.py, not ours"] = False,
+        requirements: Annotated[File, "packages for solutions (default: the course's)"] = None,
+        python: Annotated[File, "Python for solutions, with its packages if it has redis"] = None,
         output: Annotated[File, "folder for grades and feedback (default: grades)"] = "grades",
         csv: Annotated[bool, "print CSV, one line per run"] = False,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults, and explain what is wrong.
 
-        Each solution runs unchanged in a sandbox, and all its counts are compared with a serial
-        count. After an interruption the same command continues.
+        Each solution runs unchanged in a sandbox, and its counts are compared with a serial count,
+        and under faults with its own without them. After an interruption the same command
+        continues.
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
@@ -199,6 +202,8 @@ class StudyCommands(Commands):
             keep_client=keep_client,
             all_runs=all_runs,
             data=user_paths.pattern(str(data)) if data else "",
+            python=path_of(python) or "",
+            requirements=path_of(requirements) or "",
         )
         return grade(
             str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,

@@ -11,7 +11,6 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from faultline.grader import sandbox
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
 from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
@@ -79,7 +78,6 @@ def _check_machine() -> None:
         flags = " ".join(f"--cap-add {name}" for name in missing)
         raise UsageError(f"submissions run in namespaces: start this container with {flags}")
     if not find_spec("pandas"):
-        raise UsageError(f"solutions count with pandas: {install_command('labs')}")
-    if missing := [program for program in sandbox.PROGRAMS if not shutil.which(program)]:
-        fix = system_programs.remedy_here(missing)
-        raise UsageError(f"submissions need {', '.join(missing)}: {fix}")
+        raise UsageError(f"the serial count needs pandas: {install_command('labs')}")
+    if not shutil.which("bwrap"):
+        raise UsageError(f"submissions need bwrap: {system_programs.remedy_here(['bwrap'])}")

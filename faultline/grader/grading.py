@@ -9,12 +9,14 @@ import socket
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from runpy import run_path
 
 from faultline.grader import sandbox
-from faultline.grader.judge import Verdict, judge
+from faultline.grader.judge import Verdict
+from faultline.grader.own_count import OwnCount
+from faultline.grader.surroundings import Surroundings
 from faultline.grader.task import Outcome, Task
 from provision.build.cache import DATA
 from provision.exit_codes import CommandError, UsageError
@@ -30,7 +32,10 @@ MEMORY, DISK, PROCESSES = 2 << 30, 256 << 20, 100
 
 @dataclass(frozen=True)
 class GradedRun:
-    """A run; its ``number`` is the random seed, and ``limit`` its time limit, seconds."""
+    """A run; its ``number`` is the random seed, and ``limit`` its time limit, seconds.
+
+    ``words`` is the verdict on the submission's count without faults, as far as the run knew it.
+    """
 
     submission: str
     fault: str
@@ -38,6 +43,7 @@ class GradedRun:
     limit: float
     verdict: Verdict
     outcome: Outcome
+    words: Verdict | None = None
 
 
 class Data:
@@ -98,8 +104,13 @@ def grade(
     seconds: float,
     *,
     keep_client: bool = False,
+    surroundings: Surroundings | None = None,
+    own: OwnCount | None = None,
 ) -> GradedRun:
-    """Run a submission once; ``number`` is also the random seed. Raises SandboxUnavailable."""
+    """Run a submission under a fault; ``number`` is also the random seed. Raises CommandError.
+
+    If its counts are wrong, it also runs without faults, unless ``own`` knows that count already.
+    """
     # A socket's name reserves the user ID, and the kernel frees it with this process.
     with socket.socket(socket.AF_UNIX) as reservation:
         task = Task(
@@ -113,10 +124,14 @@ def grade(
             seed=number,
             keep_client=keep_client,
         )
-        outcome = sandbox.run(submission, data.folder, task)
-    return GradedRun(
-        submission.name, fault, number, seconds, judge(data.expected, outcome), outcome
-    )
+
+        def without_faults(*, doubled: bool) -> Outcome:
+            calm = replace(task, fault="none", doubled=doubled, seconds=seconds * (1 + doubled))
+            return sandbox.run(submission, data.folder, calm, surroundings)
+
+        outcome = sandbox.run(submission, data.folder, task, surroundings)
+        verdict, words = (own or OwnCount()).judge(data.expected, fault, outcome, without_faults)
+    return GradedRun(submission.name, fault, number, seconds, verdict, outcome, words)
 
 
 def _reserve_user(reservation: socket.socket) -> int:

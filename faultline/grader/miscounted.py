@@ -1,7 +1,6 @@
 """Find the files whose counts explain a wrong total.
 
-Such a total comes from files that were counted twice or not at all, or from parts of files, if a
-commit is not atomic. Least squares give the number of times that each file was counted.
+Least squares give the number of times that each file was counted.
 """
 
 from __future__ import annotations
@@ -19,10 +18,10 @@ SHOWN = 5
 
 
 def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, int]) -> list[str]:
-    """Return the files that were counted too often or not at all, if whole files explain all."""
+    """Return the files that were counted too often or not at all, if they explain all; else []."""
     names = list(expected)
     if len(names) > MOST_FILES:
-        return ["some files were miscounted (too many files to name them)"]
+        return []
     spread = Counter(word for words in expected.values() for word in words)
     sample = {
         word
@@ -37,15 +36,16 @@ def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, i
         for word, count in expected[name].items() if number else ():
             remaining[word] -= int(number) * count
     if any(remaining.values()):
-        return ["parts of files were counted: counting a file and acknowledging it is not one step"]
+        return []
     causes = []
     if twice := [name for name, number in times.items() if number > 0]:
-        causes.append(f"counted more than once: {_some(twice)}")
+        causes.append(f"counted more than once: {some(twice)}")
     if lost := [name for name, number in times.items() if number < 0]:
-        causes.append(f"not counted: {_some(lost)}")
+        causes.append(f"not counted: {some(lost)}")
     return causes
 
 
-def _some(names: list[str]) -> str:
+def some(names: list[str]) -> str:
+    """Return the first names of files, and the number of the others."""
     more = f" and {len(names) - SHOWN} more files" if len(names) > SHOWN else ""
     return ", ".join(names[:SHOWN]) + more

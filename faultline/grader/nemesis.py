@@ -1,49 +1,46 @@
 """Inject faults while a submission runs, besides those that its client asks its workers for.
 
 They hit at moments that depend on the submission's progress and not on the clock, so that each run
-meets them. Redis holds all writes until a worker wants to commit; the worker is stopped, and Redis
-runs that one command. If a commit takes more than one command, it is now half done.
+meets them.
+
+Some faults ask for more than right counts: a straggler's file must be taken over, and Redis needs
+the submission's own checkpoints.
 """
 
 from __future__ import annotations
 
 import random
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from signal import SIGKILL
 
 import psutil
-from redis.exceptions import RedisError, ResponseError
+from redis.exceptions import ResponseError
 
-from faultline.grader.redis_service import RedisService
+from faultline.grader.host.writes import HOLD_SECONDS, POLL_SECONDS, Writes, by_port
+from faultline.grader.redis_service import Entries, RedisService
+from faultline.grader.task import MISSED
 
-#: Commands by which a worker gets an entry, and commands that may write although Redis does not
-#: have them in its category "write".
-GET_ENTRY = {"xreadgroup", "xautoclaim", "xclaim"}
-SCRIPTS = {"exec", "eval", "evalsha", "fcall"}
 #: Number of unread files at which the last worker is killed: others soon find nothing to read.
 LAST = 24
-#: The report if there was no moment for any.
-MISSED = "no fault: no worker was seen at work while files were left"
-#: Maximum time to hold writes, or to wait for a moment that is near, seconds; time between looks.
-HOLD_SECONDS, POLL_SECONDS = 1.0, 0.005
-#: Number of times to hold writes until a worker begins a commit meanwhile.
-TRIES = 5
-#: Time after which Redis goes on by itself, ms.
-MOST_MS = 10_000
-#: A stopped worker resumes once all other work is done, or after this time, seconds.
+#: Seconds that others have to take over a stopped worker's file, once all files are read.
 STOPPED_SECONDS = 30.0
+#: Seconds for which the work is held until the submission makes a checkpoint.
+CHECKPOINT_SECONDS = 8.0
+NO_TAKEOVER = "the straggler's file was never taken over"
 
 
 class Nemesis:
-    """Injects one kind of fault, after parts of the files that depend on the seed."""
+    """Injects one kind of fault, after parts of the files that depend on the seed.
 
-    def __init__(self, fault: str, redis: RedisService, seed: int) -> None:
+    ``unmet`` is that of `Outcome`.
+    """
+
+    def __init__(self, fault: str, redis: RedisService, writes: Writes, seed: int) -> None:
         self._break = {"slow": self._stop, "crash": self._kill, "redis": self._kill_redis}.get(
             fault
         )
-        self._redis = redis
+        self._redis, self._writes = redis, writes
         rng = random.Random(seed)  # noqa: S311
         # Parts of the files that are still unread when a fault hits.
         parts = {"slow": 1, "crash": 1, "redis": 2}.get(fault, 0)
@@ -53,12 +50,26 @@ class Nemesis:
         self._began = time.monotonic()
         self._done: list[str] = []
         self._stopped: psutil.Process | None = None
-        self._stopped_at = 0.0
+        self._unread_at = 0.0
+        self._had_pending = False
+        #: Checkpoints so far of each start of Redis, but for those from before the work.
+        self._saves: dict[str, int] = {}
+        self._has_saved, self._waited = False, 0.0
+        self._unmet: list[str] = []
 
     @property
     def done(self) -> list[str]:
         """Its faults, with the times; MISSED if there was no moment for any."""
         return self._done or ([MISSED] if self._break else [])
+
+    @property
+    def unmet(self) -> list[str]:
+        if self._waited < CHECKPOINT_SECONDS or self._has_saved:
+            return self._unmet
+        return [
+            f"it makes no checkpoint of its own (BGSAVE): none came in {CHECKPOINT_SECONDS:g} s "
+            "while files were left"
+        ]
 
     def look(self, client: int) -> None:
         """Inject a fault if there is a moment for it; to be called often.
@@ -67,13 +78,15 @@ class Nemesis:
         """
         if not self._break:
             return
+        # In this order: a checkpoint after the last file is none during the work.
+        saves = self._redis.saves() if self._break == self._kill_redis else None
         entries = self._redis.entries()
         self._files = max(self._files, entries.left)
+        self._had_pending |= bool(entries.pending)
         if self._stopped:
-            if not entries.left or time.monotonic() > self._stopped_at + STOPPED_SECONDS:
-                with suppress(psutil.NoSuchProcess):
-                    self._stopped.resume()
-            return
+            self._follow_straggler(self._stopped, client, entries)
+        if saves and self._is_under_way(entries):
+            self._note_saves(*saves)
         if not self._parts or not self._comes(max(self._parts[0] * self._files, LAST)):
             return
         if self._break(client):
@@ -85,90 +98,54 @@ class Nemesis:
         while time.monotonic() < until:
             entries = self._redis.entries()
             if entries.unread <= unread:
-                return entries.has_active_work
+                return bool(entries.unread) and self._is_under_way(entries)
             if entries.unread > unread + self._files / 4:
                 return False
             time.sleep(4 * POLL_SECONDS)
         return False
 
+    def _is_under_way(self, entries: Entries) -> bool:
+        """Tell if some files are read and some are left. With NOACK, none is ever pending."""
+        return bool(entries.pending) or 0 < entries.unread < self._files
+
     def _note(self, text: str) -> None:
         self._done.append(f"{time.monotonic() - self._began:.1f} s: {text}")
 
-    @contextmanager
-    def _hold(self) -> Iterator[dict[str, str]]:
-        """Let Redis hold all writes. Yield the last command of each connection, by its port."""
-        steps = self._redis.client.pipeline(transaction=False)
-        steps.client_pause(MOST_MS, all=False)
-        steps.client_list()
-        try:
-            yield {_port(row): row["cmd"] for row in steps.execute()[1] if "b" not in row["flags"]}
-        finally:
-            with suppress(RedisError):
-                self._redis.client.client_unpause()
-
-    def _held(self) -> dict[str, str]:
-        """Return the commands that Redis holds, by their connections' ports."""
-        rows = self._redis.client.client_list()
-        return {_port(row): row["cmd"] for row in rows if "b" in row["flags"]}
-
-    def _stop_in_commit(self, client: int) -> tuple[psutil.Process, str] | None:
-        """Stop a worker after a command of its commit, and return both. None: nobody commits.
-
-        For the first fault that is the first command; later the one after it, which gets the next
-        entry if a commit is one step.
-        """
-        writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
-        for tries_left in reversed(range(TRIES)):
-            with self._hold() as before:
-                workers = _workers(client)
-                until = time.monotonic() + HOLD_SECONDS
-                # The others may be in a commit already, and after its last command a kill does no
-                # harm.
-                counting = {port for port in workers if before.get(port) not in writes}
-                while True:
-                    held = {port: name for port, name in self._held().items() if port in workers}
-                    commits = [port for port in held if held[port] in writes]
-                    port = next((port for port in commits if port in counting), "")
-                    if port or held.keys() == workers.keys() or time.monotonic() > until:
-                        break
-                    time.sleep(POLL_SECONDS)
-                if not commits:
-                    return None
-                if port or not tries_left:
-                    port = port or commits[0]
-                    worker, command = workers[port], held[port]
-                    worker.suspend()
-                    break
-            time.sleep(POLL_SECONDS)
-        if self._done:
-            until = time.monotonic() + HOLD_SECONDS
-            with self._hold():
-                worker.resume()
-                while port not in (held := self._held()) and time.monotonic() < until:
-                    time.sleep(POLL_SECONDS)
-                worker.suspend()
-                command = held.get(port, command)
-        return worker, command.upper()
-
     def _kill(self, client: int) -> bool:
-        if found := self._stop_in_commit(client):
+        if found := self._writes.stop_in_commit(client, later=bool(self._done)):
             worker, command = found
             worker.kill()
             self._note(f"worker {worker.pid} killed after its {command}")
         return bool(found)
 
     def _kill_redis(self, client: int) -> bool:
-        """Kill Redis, so that it comes back as it was in the middle of a commit."""
+        """Kill Redis. If the submission makes checkpoints, one of them may come at any moment:
+        then Redis comes back as it was in the middle of a commit."""
         with self._redis.lock:  # the client restarts Redis, too
-            if found := self._stop_in_commit(client):
+            self._await_checkpoint()
+            if found := self._writes.stop_in_commit(client, later=bool(self._done)):
                 worker, command = found
                 try:
-                    self._lose_work()
+                    if self._has_saved:
+                        self._lose_work()
                     self._redis.restart(SIGKILL)
                 finally:
                     worker.resume()
-                self._note(f"Redis killed; its checkpoint is from after a worker's {command}")
+                saved = f"; its checkpoint is from after a worker's {command}" * self._has_saved
+                self._note(f"Redis killed{saved}")
         return bool(found)
+
+    def _note_saves(self, start: str, saves: int) -> None:
+        self._has_saved |= saves > self._saves.setdefault(start, 0 if self._saves else saves)
+
+    def _await_checkpoint(self) -> None:
+        """Hold the work until the submission makes a checkpoint: a short job would need none."""
+        with self._writes.hold():
+            while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
+                began = time.monotonic()
+                time.sleep(10 * POLL_SECONDS)
+                self._note_saves(*self._redis.saves())
+                self._waited += time.monotonic() - began
 
     def _lose_work(self) -> None:
         """Make a checkpoint, and wait until it lacks a file that was done, for a limited time."""
@@ -185,34 +162,42 @@ class Nemesis:
 
     def _stop(self, client: int) -> bool:
         """Stop a worker that has just got an entry, until others have done all."""
-        workers = _workers(client)
+        workers = by_port(client)
         until = time.monotonic() + 2 * HOLD_SECONDS
         while time.monotonic() < until:  # in each turn, a worker comes to its next write
-            with self._hold():
+            with self._writes.hold():
                 held: dict[str, str] = {}
                 while not held and time.monotonic() < until:
                     time.sleep(POLL_SECONDS)
-                    held = {port: name for port, name in self._held().items() if port in workers}
+                    held = {
+                        port: name for port, name in self._writes.held().items() if port in workers
+                    }
                 asking = [port for port, name in held.items() if name == "xreadgroup"]
                 # If fewer entries are unread, Redis may have none for this worker.
                 if asking and self._redis.entries().unread >= len(asking):
-                    self._stopped, self._stopped_at = workers[asking[0]], time.monotonic()
+                    self._stopped, self._unread_at = workers[asking[0]], time.monotonic()
                     self._stopped.suspend()
                     self._note(f"worker {self._stopped.pid} stopped until others are done")
                     return True
         return False
 
-
-def _port(row: dict[str, str]) -> str:
-    """Return the port of a connection in CLIENT LIST."""
-    return row["addr"].rpartition(":")[2]
-
-
-def _workers(client: int) -> dict[str, psutil.Process]:
-    """Return the child processes of the client, by the local ports that they use."""
-    workers = {worker.pid: worker for worker in psutil.Process(client).children(recursive=True)}
-    return {
-        str(used.laddr.port): workers[used.pid]
-        for used in psutil.net_connections("tcp")
-        if used.laddr and used.pid in workers
-    }
+    def _follow_straggler(self, straggler: psutil.Process, client: int, entries: Entries) -> None:
+        """Resume the stopped worker once others have done its file, or never will."""
+        now = time.monotonic()
+        if entries.unread:
+            self._unread_at = now
+        others = set(psutil.Process(client).children(recursive=True)) - {straggler}
+        has_others = any(other.status() != psutil.STATUS_ZOMBIE for other in others)
+        if entries.left and has_others and now < self._unread_at + STOPPED_SECONDS:
+            return
+        # Its entry has been idle for longer than any other could be.
+        idle_ms = 1000 * (now - self._unread_at) - 1
+        if not self._had_pending:
+            self._unmet = [f"{NO_TAKEOVER}: no entry was ever pending, as with NOACK"]
+        elif any(entry["time_since_delivered"] >= idle_ms for entry in self._redis.pending()):
+            reason = f" in {STOPPED_SECONDS:g} s" if has_others else ": all other workers ended"
+            asked = "" if entries.claims else "; nobody asks for it (XAUTOCLAIM)"
+            self._unmet = [f"{NO_TAKEOVER}{reason}{asked}"]
+        self._stopped = None
+        with suppress(psutil.NoSuchProcess):
+            straggler.resume()

@@ -10,12 +10,15 @@ import socketserver
 import subprocess
 import threading
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from redis import Redis
-from redis.exceptions import RedisError, ResponseError
+from redis.backoff import NoBackoff
+from redis.exceptions import ConnectionError, RedisError, ResponseError
+from redis.retry import Retry
 
 FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
@@ -25,8 +28,21 @@ STREAM = "files"
 STARTS, STOPS, RESTARTS = ("start", "run"), ("stop", "kill"), ("restart",)
 #: Seconds for Redis to begin, and to end or to answer; `docker stop` waits as long.
 START_SECONDS, PATIENCE_SECONDS = 60.0, 10.0
-#: Maximum number of unread entries that are counted.
-MOST_UNREAD = 100_000
+#: Maximum numbers of unread entries that are counted, and of pending ones that are looked at.
+MOST_UNREAD, MOST_PENDING = 100_000, 1000
+#: Commands without which no file is counted, by their names in INFO.
+NEEDED = (
+    "function|load",
+    "fcall",
+    "eval",
+    "evalsha",
+    "xreadgroup",
+    "xautoclaim",
+    "xack",
+    "zincrby",
+)
+#: Redis saves when it is stopped, as in the course, but makes no checkpoints by itself.
+SAVE = ("--save", "1000000 1")
 
 
 @dataclass(frozen=True)
@@ -42,23 +58,24 @@ class Entries:
     def left(self) -> int:
         return self.pending + self.unread
 
-    @property
-    def has_active_work(self) -> bool:
-        """True while entries are in progress and others wait, so that a fault matters."""
-        return bool(self.pending and self.unread)
-
 
 class RedisService:
-    """Runs Redis as ``user``, with ``password`` unless that is "". SIGTERM makes it save first."""
+    """Runs the program ``server`` as ``user``. SIGTERM makes it save first.
 
-    def __init__(self, user: int, password: str) -> None:
+    ``errors`` has the most calls of each needed command that one Redis answered with an error.
+    """
+
+    def __init__(self, server: str, user: int) -> None:
+        self._server = server
         self._user = user
-        self._password = password
+        self.errors: dict[str, int] = {}
         self._should_run = False
         self._process: subprocess.Popen[bytes] | None = None
         self.lock = threading.RLock()
         self._claims = 0
-        self.client: Any = Redis(password=password or None, protocol=2, socket_timeout=10)
+        # redis-py would ask a Redis that hangs ten times more.
+        retry = Retry(NoBackoff(), 1, (ConnectionError,))
+        self.client: Any = Redis(protocol=2, socket_timeout=PATIENCE_SECONDS, retry=retry)
 
     def checkpoint(self) -> float:
         """Return the time of the last checkpoint, seconds since the epoch; 0.0 if there is none."""
@@ -71,10 +88,8 @@ class RedisService:
             self._should_run = True
             if self._runs():
                 return
-            command = ["redis-server", "--dir", str(FOLDER), "--logfile", str(FOLDER / "log")]
-            command += ["--requirepass", self._password] if self._password else []
             self._process = subprocess.Popen(
-                command,
+                [self._server, "--dir", str(FOLDER), "--logfile", str(FOLDER / "log"), *SAVE],
                 user=self._user,
                 group=self._user,
                 extra_groups=[],
@@ -135,6 +150,9 @@ class RedisService:
         names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
         claims = sum(stats[name]["calls"] for name in names if name in stats)
         claims = self._claims = max(self._claims, claims)  # a restarted Redis begins at 0
+        for name in NEEDED:
+            if failed := stats.get(f"cmdstat_{name}", {}).get("failed_calls"):
+                self.errors[name] = max(self.errors.get(name, 0), failed)
         try:
             groups = self.client.xinfo_groups(STREAM)
         except ResponseError:
@@ -144,6 +162,27 @@ class RedisService:
         last = groups[0]["last-delivered-id"].decode()
         unread = len(self.client.xrange(STREAM, min=f"({last}", count=MOST_UNREAD))
         return Entries(groups[0]["pending"], unread, True, claims)
+
+    def pending(self) -> list[dict[str, Any]]:
+        """Return the first group's pending entries, as XPENDING does. Raises RedisError."""
+        with suppress(ResponseError, IndexError):
+            group = self.client.xinfo_groups(STREAM)[0]["name"]
+            return list(self.client.xpending_range(STREAM, group, "-", "+", MOST_PENDING))
+        return []
+
+    def deliveries(self) -> int:
+        """Return how often a pending entry was handed out, at most. Raises RedisError."""
+        return max((entry["times_delivered"] for entry in self.pending()), default=0)
+
+    def readers(self) -> int:
+        """Return the number of connections that wait for a new entry. Raises RedisError."""
+        rows = self.client.client_list()
+        return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
+
+    def saves(self) -> tuple[str, int]:
+        """Return the ID of this start of Redis and its number of saves. Raises RedisError."""
+        info = self.client.info()
+        return info["run_id"], info["rdb_saves"]
 
     def changes(self) -> int:
         """Return the number of changes since the last checkpoint. Raises RedisError."""

@@ -12,9 +12,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from faultline.grader.task import CLIENT, Outcome, Task
+from faultline.grader.surroundings import Surroundings, prepare
+from faultline.grader.task import Outcome, Task
 from provision import system_programs
-from provision.build.cache import DATA
 from provision.exit_codes import CommandError
 
 HERE = Path(__file__).resolve().parent
@@ -25,8 +25,6 @@ CAPABILITIES = (
     "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_ADMIN", "SETGID", "SETUID", "SYS_PTRACE",
     "SYS_RESOURCE",
 )  # fmt: skip
-#: The system programs that hosts need.
-PROGRAMS = ("bwrap", "redis-server")
 BYTECODE = "/bytecode"
 #: Folders in memory, with their modes. Locks and queues of multiprocessing are in /dev/shm.
 FOLDERS = {
@@ -45,19 +43,17 @@ class SandboxUnavailable(CommandError):
     kind = "sandbox"
 
 
-def run(submission: Path, data: Path, task: Task) -> Outcome:
-    """Run a submission in a host of its own; ``data`` is a folder. Raises SandboxUnavailable."""
-    for program in PROGRAMS:
-        if not shutil.which(program):
-            fix = system_programs.remedy_here([program])
-            raise SandboxUnavailable(f"there is no {program}: {fix}")
+def run(
+    submission: Path, data: Path, task: Task, surroundings: Surroundings | None = None
+) -> Outcome:
+    """Run a submission in a host of its own; ``data`` is a folder. Raises CommandError."""
+    if not shutil.which("bwrap"):
+        raise SandboxUnavailable(f"there is no bwrap: {system_programs.remedy_here(['bwrap'])}")
+    surroundings = surroundings or prepare()
     seconds = task.seconds + GRACE_SECONDS
-    command = [
-        *_host(submission, data, task),
-        sys.executable,
-        "-m",
-        "faultline.grader.sandbox_main",
-    ]
+    command = _host(submission, data, task, surroundings)
+    command += [sys.executable, "-m", "faultline.grader.sandbox_main"]
+    command += [surroundings.python, surroundings.server]
     try:
         done = subprocess.run(
             command,
@@ -79,7 +75,7 @@ def run(submission: Path, data: Path, task: Task) -> Outcome:
     return Outcome(**json.loads(outcome))
 
 
-def _host(submission: Path, data: Path, task: Task) -> list[str]:
+def _host(submission: Path, data: Path, task: Task, surroundings: Surroundings) -> list[str]:
     command = ["bwrap", "--die-with-parent", "--new-session", "--hostname", "lab", "--clearenv"]
     command += [f"--unshare-{what}" for what in ("pid", "net", "ipc", "uts")]
     command += ["--cap-drop", "ALL"]
@@ -93,18 +89,19 @@ def _host(submission: Path, data: Path, task: Task) -> list[str]:
     command += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
     for folder, mode in FOLDERS.items():
         command += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]
-    # This project's Python with its packages, the grader, and a client.
-    bound = {"/usr": "/usr", sys.prefix: sys.prefix, sys.base_prefix: sys.base_prefix}
-    bound |= {str(DATA / "labs/reference/client.py"): str(CLIENT)}
+    # The grader's Python and the submission's, each with its packages; Redis; the grader.
+    paths = (sys.prefix, sys.base_prefix, *surroundings.paths)
+    bound = {"/usr": "/usr"} | {path: path for path in paths if not path.startswith("/usr/")}
     bound |= {str(HERE): f"/grader/{PLACE}", str(submission): "/submission", str(data): "/data"}
     kept = _bytecode()
     for source, target in (bound | kept).items():
         for parent in [*Path(target).parents][-2::-1]:
             command += ["--perms", "0755", "--dir", str(parent)]  # the default is for root alone
         command += ["--ro-bind", source, target]
+    programs = [Path(program).parent for program in (surroundings.python, surroundings.server)]
     environment = {
         "HOME": "/home/student",
-        "PATH": f"/grader/{PLACE}/bin:{Path(sys.executable).parent}:/usr/sbin:/usr/bin",
+        "PATH": f"/grader/{PLACE}/bin:{programs[0]}:{programs[1]}:/usr/sbin:/usr/bin:/run",
         "PYTHONPATH": "/grader",
         "LANG": "C.UTF-8",
         "PYTHONDONTWRITEBYTECODE": "1",
@@ -121,7 +118,7 @@ def _host(submission: Path, data: Path, task: Task) -> list[str]:
 def _bytecode() -> dict[str, str]:
     """Return Python's separate bytecode folders, if it has any, with their paths in hosts.
 
-    Without them each host would compile pandas again.
+    Without them each host would compile the grader's packages again.
     """
     return {
         kept: f"{BYTECODE}{folder}"

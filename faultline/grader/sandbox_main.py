@@ -1,6 +1,6 @@
 """The program in a submission's host: a task in, an outcome out (grader/task.py).
 
-    python -m faultline.grader.sandbox_main < task.json
+    python -m faultline.grader.sandbox_main PYTHON SERVER < task.json
 
 Root here owns the host and nothing beyond it; Redis and the submission are two users.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import threading
@@ -25,41 +26,48 @@ from redis.exceptions import RedisError
 
 from faultline.grader import submission
 from faultline.grader.host import library
-from faultline.grader.host.activity import Activity, memory, processes, workers
+from faultline.grader.host.activity import Activity, processes, workers
 from faultline.grader.host.counts import TooLarge, read_counts
+from faultline.grader.host.limits import Limits
 from faultline.grader.host.output import Output, explain_missing, read_as
+from faultline.grader.host.writes import Writes
 from faultline.grader.nemesis import Nemesis
 from faultline.grader.redis_service import FOLDER, Entries, RedisService
-from faultline.grader.task import Outcome, Task
+from faultline.grader.task import MISSED, Outcome, Task
 
 LOOK_SECONDS = 0.2
 LOG_SECONDS = 5.0
-FOLDERS = (submission.HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - the host's own
+REPORT_LENGTH = 400
+#: Seconds without work after which workers of the older layout are ended, as by their own client.
+IDLE_SECONDS = 5.0
 
 
 class Host:
     """One run of a submission."""
 
-    def __init__(self, task: Task) -> None:
+    def __init__(self, task: Task, python: str, server: str) -> None:
         self._task = task
+        self._python = python
         self._count = submission.install(task)
-        self._redis = RedisService(task.user + 1, submission.password())
-        self._nemesis = Nemesis(task.fault, self._redis, task.seed)
-        self._entries, self._changes = Entries(0, 0, False, 0), 0
-        self._memory = 0
-        self._refused: set[str] = set()
+        self._redis = RedisService(server, task.user + 1)
+        self._writes = Writes(self._redis)
+        self._nemesis = Nemesis(task.fault, self._redis, self._writes, task.seed)
+        self._limits = Limits(task)
+        self._entries, self._changes, self._deliveries = Entries(0, 0, False, 0), 0, 0
+        self._readers = 0
         self._over = threading.Event()
 
     def run(self) -> Outcome:
         self._redis.start()
         self._redis.serve()
         library_error = library.load(self._redis.client, submission.HOME)
+        self._redis.client.config_resetstat()  # later errors are the submission's
         began = time.monotonic()
         client = self._client()
         output = Output(client)
         activity = Activity(client.pid, self._task.seconds, only_waits=not self._task.keep_client)
         with ThreadPoolExecutor(1) as pool:
-            faults = pool.submit(self._inject_faults, client.pid)
+            faults = pool.submit(self._inject_faults, client.pid, activity)
             try:
                 ended = self._follow(client, activity, began + self._task.seconds)
             finally:
@@ -67,43 +75,52 @@ class Host:
             seconds = time.monotonic() - began
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
+            unmet = self._nemesis.unmet  # before the end of its workers could add to it
             # Kill what the submission left running; the signal reaches only its user's processes.
             subprocess.run(["kill", "-9", "-1"], user=self._task.user, check=False)
             faults.result()
         output.wait(LOG_SECONDS)
         log = read_as(self._task.user, submission.LOG, LOG_SECONDS)
+        report = read_as(self._task.user, submission.REPORT, LOG_SECONDS).text[:REPORT_LENGTH]
         traceback = output.traceback or log.traceback
         found = self._found()
-        reasons = [found.pop("ended"), explain_missing(traceback) if ended else "", ended]
+        silence = found.pop("ended")
+        ended = (explain_missing(traceback) if ended or report else "") or report or ended
+        is_unfinished = found.get("pending") or found.get("unread") or not found.get("group", True)
+        if is_unfinished and not left and self._has_met_a_restart(traceback):
+            unmet = [*unmet, "no worker survives a restart of Redis"]
+        errors = self._redis.errors
         return Outcome(
-            ended="; ".join(filter(None, reasons)),
+            ended="; ".join(filter(None, (silence, ended))),
             seconds=round(seconds, 1),
-            memory=self._memory,
+            memory=self._limits.memory,
             **{"counts": _printed(output.text), **found},
             workers=left,
             broken=self._nemesis.done,
-            refused=sorted(self._refused | _escape_attempts()),
+            refused=self._limits.refused(
+                could_not_fork=output.could_not_fork or log.could_not_fork
+            ),
             output=output.text + log.text,
-            at_work=at_work and not reasons[0],
+            at_work=at_work and not silence,
             traceback=traceback,
-            library_error=library_error,
+            library_error=library_error if errors.keys() & {"fcall", "function|load"} else "",
+            unmet=unmet,
+            errors=errors,
+            single_write=self._writes.single_write,
+            client_failed=bool(report),
+            readers=self._readers if left else 0,
         )
 
+    def _has_met_a_restart(self, traceback: str) -> bool:
+        if self._task.fault != "redis":
+            return False
+        return MISSED not in self._nemesis.done or "ConnectionError" in traceback
+
     def _client(self) -> subprocess.Popen[bytes]:
-        limits = {
-            "nproc": self._task.processes,
-            "fsize": self._task.disk,
-            "cpu": int(self._task.seconds) + 1,
-            "core": 0,
-        }
-        command = ["nice", "prlimit", *(f"--{name}={value}" for name, value in limits.items())]
         return subprocess.Popen(
-            [*command, sys.executable, "-u", "client.py"],
+            [*self._limits.command(), self._python, "-u", *submission.client(self._task)],
             cwd=submission.HOME,
-            env={name: value for name, value in os.environ.items() if name != "PYTHONPATH"},
-            user=self._task.user,
-            group=self._task.user,
-            extra_groups=[],
+            **_as_student(self._task),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -115,32 +132,29 @@ class Host:
         while client.poll() is None:
             if time.monotonic() > until:
                 return f"not done after {self._task.seconds:g} s"
-            of_submission = processes(self._task.user)
-            if self._measure(of_submission) > self._task.memory:
-                return f"took more than {self._task.memory >> 20} MB of memory, with its Redis"
-            if reason := activity.look(of_submission, self._entries, self._changes):
+            own = processes(self._task.user)
+            seen = (self._entries, self._changes, self._deliveries)
+            if reason := self._limits.look(own) or activity.look(own, *seen):
                 return reason
             time.sleep(LOOK_SECONDS)
         return f"client.py ended with exit code {client.returncode}" if client.returncode else ""
 
-    def _inject_faults(self, client: int) -> None:
+    def _inject_faults(self, client: int, activity: Activity) -> None:
         """Inject faults until the run is over; a Redis that hangs delays nothing but them."""
-        while not self._over.wait(LOOK_SECONDS):
-            self._redis.restart_if_dead()
+        redis, task = self._redis, self._task
+        ends_workers = submission.is_older() and not task.keep_client and task.fault != "stream"
+        # On many cores the whole work takes no longer than a few looks.
+        while not self._over.wait(LOOK_SECONDS / (4 if MISSED in self._nemesis.done else 1)):
+            redis.restart_if_dead()
             with suppress(RedisError, psutil.Error):
                 self._nemesis.look(client)
-                self._entries, self._changes = self._redis.entries(), self._redis.changes()
-
-    def _measure(self, of_submission: list[psutil.Process]) -> int:
-        """Return its memory and Redis', bytes, and note which limits it has reached."""
-        used = memory(of_submission + processes(self._task.user + 1))
-        self._memory = max(self._memory, used)
-        if len(of_submission) >= self._task.processes:
-            self._refused.add(f"to have more than {self._task.processes} processes")
-        for folder in FOLDERS:
-            if not os.statvfs(folder).f_bavail:
-                self._refused.add(f"to write more than {self._task.disk >> 20} MB into {folder}")
-        return used
+                self._entries, self._changes = redis.entries(), redis.changes()
+                self._deliveries, self._readers = redis.deliveries(), redis.readers()
+                is_done = ends_workers and activity.idle_seconds > IDLE_SECONDS
+                # Some workers write their counts only at their end.
+                if is_done and any(redis.client.scan_iter(_type="zset", count=1000)):
+                    for worker in workers(processes(task.user), client):
+                        worker.kill()
 
     def _found(self) -> dict[str, Any]:
         """Return those fields of the outcome that Redis tells, with a reason if it does not."""
@@ -148,7 +162,7 @@ class Host:
         if reason := self._redis.silence():
             return {"ended": reason}
         try:
-            entries = vars(self._redis.entries())
+            entries = vars(self._redis.entries()) | {"deliveries": self._redis.deliveries()}
             counts, mistake = read_counts(self._redis.client, self._count, self._task.memory // 2)
         except (RedisError, TooLarge) as error:
             return {"ended": f"the counts cannot be read: {error}", "grader_failed": True}
@@ -159,20 +173,27 @@ class Host:
         }
 
 
+def _as_student(task: Task) -> dict[str, Any]:
+    """Return the arguments of `subprocess` for a program of the submission."""
+    environment = os.environ | {"PYTHONPATH": str(submission.CLIENTS)}  # for sitecustomize.py
+    environment.pop("PYTHONPYCACHEPREFIX", None)
+    return {"env": environment, "user": task.user, "group": task.user, "extra_groups": []}
+
+
+def _check(task: Task, python: str, server: str) -> None:
+    """End this program unless the submission's user can run its Python and its Redis."""
+    for command in ([python, "-c", "import redis"], [server, "--version"]):
+        done = subprocess.run(
+            ["nice", *command], **_as_student(task), capture_output=True, text=True, check=False
+        )
+        if done.returncode:
+            sys.exit(f"its user cannot run {command[0]}: {done.stderr}")
+
+
 def _printed(text: str) -> dict[str, int]:
     """Parse the words that the client prints at its end, as `word: count`."""
     rows = re.findall(r"(\S*): ([0-9]{1,15})$", text, re.MULTILINE)
     return {word: int(count) for word, count in rows}
-
-
-def _escape_attempts() -> set[str]:
-    """Report attempts to reach other hosts, which the kernel counts as OutNoRoutes."""
-    names, values = (
-        line.split()[1:]
-        for line in Path("/proc/net/snmp").read_text().splitlines()
-        if line.startswith("Ip:")
-    )
-    return {"to reach other hosts"} if int(values[names.index("OutNoRoutes")]) else set()
 
 
 def main() -> None:
@@ -182,9 +203,13 @@ def main() -> None:
         f"student:x:{task.user}:{task.user}::{submission.HOME}:/bin/sh\n"
     )
     os.chown(FOLDER, task.user + 1, task.user + 1)
+    if valkey := shutil.which("valkey-cli"):
+        Path("/run/redis-cli").symlink_to(valkey)  # the last folder on PATH
+    python, server = sys.argv[1:]
+    _check(task, python, server)
     print("{}", flush=True)  # the host exists, whatever the submission does to it
     try:
-        outcome = Host(task).run()
+        outcome = Host(task, python, server).run()
     except submission.CannotInstall as error:
         outcome = Outcome(str(error), 0.0)
     except Exception as error:

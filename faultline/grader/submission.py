@@ -1,4 +1,4 @@
-"""Install a submission in its host: a copy with the run's settings, and with our client.
+"""Install a submission in its host: a copy with the run's settings.
 
 A submission has the course's current layout, with config.json, or the older one, with constants.py.
 """
@@ -9,7 +9,6 @@ import ast
 import glob
 import json
 import os
-import re
 import shutil
 import subprocess
 from contextlib import suppress
@@ -17,12 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from faultline.grader.redis_service import STREAM
-from faultline.grader.task import CLIENT, WORKERS, Task
+from faultline.grader.task import WORKERS, Task
 
-GIVEN, HOME = Path("/submission"), Path("/home/student")
+GIVEN, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data", "/doubled"))
 CLIENTS = Path(__file__).parent / "clients"
-OLDER_CLIENT, STREAM_CLIENT = CLIENTS / "older.py", CLIENTS / "stream.py"
-LOG = "/tmp/wc.log"  # noqa: S108 - the host's own, and the course's name
+#: The log, by the course's name, and the file in which our client says what has ended it.
+LOG, REPORT = "/tmp/wc.log", "/tmp/client-report"  # noqa: S108 - the host's own
 NAMES = {"IN": STREAM, "FNAME": "fname", "COUNT": "count"}
 #: Larger files are linked, not copied into memory: they are data, not programs; bytes.
 LARGE = 1 << 20
@@ -35,11 +34,12 @@ class CannotInstall(Exception):
 def settings(task: Task) -> dict[str, Any]:
     """Return the run's settings by their names in the course, current and older ones."""
     normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
+    data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
     return {
         "LOGFILE": LOG,
-        "DATA_PATH": task.data,
-        "GLOB": task.data,
-        "N_FILES": len([*filter(os.path.isfile, glob.iglob(task.data, recursive=True))]),
+        "DATA_PATH": data,
+        "GLOB": data,
+        "N_FILES": len(_files(task)) * (1 + task.doubled),
         "N_WORKERS": normal + crashing + sleeping,
         "N_NORMAL_WORKERS": normal,
         "N_CRASHING_WORKERS": crashing,
@@ -47,7 +47,30 @@ def settings(task: Task) -> dict[str, Any]:
         "N_CPULIMIT": 10,  # percent of a core
         "CHECKPOINT_INTERVAL": 1,
         "REDIS_DOWNTIME": int(task.fault == "redis"),
+        "IS_RAFT": False,
     }
+
+
+def client(task: Task) -> list[str]:
+    """Return Python's arguments that run the client: ours, or the submission's own."""
+    if task.keep_client:
+        return ["client.py"]
+    own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM, "REPORT": REPORT}
+    return [str(CLIENTS / "client.py"), json.dumps(settings(task) | own)]
+
+
+def _files(task: Task) -> list[Path]:
+    return sorted(filter(Path.is_file, map(Path, glob.iglob(task.data, recursive=True))))
+
+
+def _link(files: list[Path], folder: Path) -> None:
+    """Make links with the files' names, each to the next file with the same suffix."""
+    for suffix in {path.suffix for path in files}:
+        same = [path for path in files if path.suffix == suffix]
+        for name, target in zip(same, same[1:] + same[:1], strict=True):
+            link = folder / name.relative_to(DATA)
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(target)
 
 
 def install(task: Task) -> str:
@@ -57,8 +80,9 @@ def install(task: Task) -> str:
     """
     _copy()
     values = settings(task)
-    older = _is_older()
-    if older:
+    for copy in ("a", "b") if task.doubled else ():
+        _link(_files(task), DOUBLED / copy)
+    if is_older():
         names = {**NAMES, **_constants()}
         # In its own type, since other code may compare it.
         values["IN"] = STREAM.encode() if isinstance(names["IN"], bytes) else STREAM
@@ -72,11 +96,6 @@ def install(task: Task) -> str:
             submitted = dict(json.loads((HOME / "config.json").read_bytes()))
         names = {**NAMES, **submitted, "IN": STREAM}
         _replace("config.json", json.dumps({**names, **values}, indent=2))
-    if not task.keep_client:
-        client = OLDER_CLIENT if older else CLIENT
-        _replace("client.py", (STREAM_CLIENT if task.fault == "stream" else client).read_text())
-        if not (HOME / "checkpoint.py").exists():  # the first labs have none
-            _replace("checkpoint.py", (CLIENTS / "checkpoint.py").read_text())
     subprocess.run(["chown", "-Rh", f"{task.user}:{task.user}", HOME], check=True)
     subprocess.run(["chmod", "-R", "u+rwX", HOME], check=True)
     count = names["COUNT"]
@@ -124,15 +143,5 @@ def _replace(name: str, text: str) -> None:
     path.write_text(text)
 
 
-def password() -> str:
-    """Return the Redis password in the submission's code; "" if there is none."""
-    names = ("myrds.py", "mrds.py") if _is_older() else ("mrds.py",)
-    for name in names:
-        with suppress(OSError, UnicodeDecodeError):
-            if match := re.search(r"password\s*=\s*([\"'])(.+?)\1", (HOME / name).read_text()):
-                return match[2]
-    return ""
-
-
-def _is_older() -> bool:
+def is_older() -> bool:
     return not (HOME / "config.json").exists() and (HOME / "constants.py").exists()

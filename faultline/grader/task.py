@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from pathlib import Path
 
-#: Path in a host of the reference solution's client, with which all submissions are graded.
-CLIENT = Path("/grader/client.py")
 FAULTS = {
     "none": "nothing breaks",
     "crash": "2 of 8 workers die as soon as they have read an entry, 2 in the middle of a commit",
     "slow": "2 of 8 workers sleep a second at each entry, and 1 is stopped until others are done",
-    "redis": "Redis is restarted again and again, and killed once it has made a checkpoint",
+    "redis": "Redis is restarted again and again, and killed after the submission's checkpoint",
     "one-worker": "1 worker does all, and nothing breaks",
     "stream": "files come while the workers work, of which some crash and some are slow",
 }
+#: Those under which nothing breaks.
+NO_FAULTS = ("none", "one-worker")
+#: The result beside those of the faults, and its question.
+WORDS, WORDS_QUESTION = "words", "without faults, it finds the words that the serial count finds"
+#: The report if there was no moment for any fault.
+MISSED = "no fault: no worker was seen at work while files were left"
 #: Faults that a submission meets unless others are asked for, and those of each lab.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 LABS = {
@@ -39,7 +42,8 @@ class Task:
     ``data`` is the pattern of the files, as the host sees them; ``seconds`` the time limit;
     ``user`` the submission's user ID, of which the next one is Redis'; ``memory`` the limit for all
     its processes and its Redis together, bytes; ``disk`` the limit for each of its folders, bytes.
-    ``keep_client`` runs the submission's own client.py.
+    ``keep_client`` runs the submission's own client.py. With ``doubled``, it gets each file twice,
+    under the name of another one.
     """
 
     fault: str
@@ -51,6 +55,7 @@ class Task:
     disk: int
     seed: int
     keep_client: bool = False
+    doubled: bool = False
 
 
 @dataclass(frozen=True)
@@ -63,8 +68,15 @@ class Outcome:
 
     Of the stream's entries, ``pending`` are read but not acknowledged, and ``unread`` were never
     read. ``group`` says if there is a consumer group; ``claims`` is the number of XAUTOCLAIM and
-    XCLAIM calls; ``workers``, the number of processes left at the end. ``broken`` lists the faults
-    with their times; ``refused``, what the limits prevented; ``output`` is the end of the output.
+    XCLAIM calls; ``deliveries``, how often Redis handed out a pending entry, at most; ``workers``,
+    the number of processes left at the end. ``broken`` lists the faults with their times;
+    ``unmet``, what a fault asks for and the submission did not do; ``refused``, what the limits
+    prevented; ``output`` is the end of the output.
+
+    ``errors`` has the number of calls of each command that Redis answered with an error.
+    ``single_write`` is a command by which a worker was seen to change counts outside a function or
+    transaction. ``client_failed`` says that a call of the grader's client ended the run.
+    ``readers`` is the number of workers that waited in XREADGROUP at the end.
 
     ``at_work`` says that workers still made progress when the time was over. ``traceback`` is the
     first one that was printed, or else logged; ``library_error``, the reason why Redis refused
@@ -89,3 +101,9 @@ class Outcome:
     traceback: str = ""
     library_error: str = ""
     grader_failed: bool = False
+    deliveries: int = 0
+    unmet: list[str] = field(default_factory=list)
+    errors: dict[str, int] = field(default_factory=dict)
+    single_write: str = ""
+    client_failed: bool = False
+    readers: int = 0

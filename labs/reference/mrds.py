@@ -11,7 +11,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from redis import Redis
+from redis import VERSION, Redis
 from redis.backoff import ConstantBackoff
 from redis.exceptions import BusyLoadingError, ConnectionError, ResponseError, TimeoutError
 from redis.retry import Retry
@@ -33,9 +33,11 @@ class MyRedis:
 
     def __init__(self):
         # Without an answer, commands are sent again: each may run twice without harm.
-        errors = [ConnectionError, TimeoutError, BusyLoadingError]
+        errors = [ConnectionError, TimeoutError, BusyLoadingError, OSError]
         retry = Retry(ConstantBackoff(0.1), 600)
-        self.rds = Redis(password=self.password, protocol=2, retry=retry, retry_on_error=errors)
+        # The course's redis-py 4 knows only this protocol, and no option for it.
+        options = {"protocol": 2} if VERSION[0] >= 5 else {}
+        self.rds = Redis(password=self.password, retry=retry, retry_on_error=errors, **options)
         self.files = []
         self.rds.flushall()
         self._prepare()

@@ -13,19 +13,21 @@ SECONDS = 30
 
 @dataclass(frozen=True)
 class Expected:
-    """The verdict under ``fault``; ``cause`` is a pattern."""
+    """The verdict under ``fault``, and that on its ``words``; ``cause`` is a pattern."""
 
     result: str
     cause: str = "^$"
     fault: str = "crash"
+    words: str = "correct"
 
 
 @dataclass(frozen=True)
 class Planted:
-    """``changes``: (file, what is there, what takes its place)."""
+    """``changes``: (file, what is there, what takes its place); ``without``: removed files."""
 
     expected: Expected
     changes: tuple[tuple[str, str, str], ...] = ()
+    without: tuple[str, ...] = ()
 
 
 COMMIT = 'self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)'
@@ -33,7 +35,7 @@ ADDED_ONCE = "if redis.call('SADD', done, entry) == 1 then"
 PLANTED = {
     "reference": Planted(Expected("correct")),
     "not-atomic": Planted(
-        Expected("wrong", "not one step|counted more than once|not counted"),
+        Expected("wrong", "sent ZINCRBY outside|counted more than once|not counted"),
         (
             (
                 "mrds.py",
@@ -56,7 +58,7 @@ PLANTED = {
         (("mylib.lua", ADDED_ONCE, "redis.call('SADD', done, entry) do"),),
     ),
     "wrong-tokenizer": Planted(
-        Expected("wrong", "white space"),
+        Expected("correct", "^words: it splits at any white space", words="wrong"),
         (("worker.py", 'str(text).split(" ")', "str(text).split()"),),
     ),
     "no-acknowledgement": Planted(
@@ -77,7 +79,7 @@ PLANTED = {
         ),
     ),
     "endless-lua": Planted(
-        Expected("wrong", "(?i)lua|script|busy|function commit does not end"),
+        Expected("wrong", "(?i)lua|script|busy|function commit does not end", words="wrong"),
         (("mylib.lua", ADDED_ONCE, "while true do end\n  " + ADDED_ONCE),),
     ),
     # Redis takes the library as it is, if it is loaded as in the course.
@@ -99,17 +101,90 @@ PLANTED = {
         ),
     ),
     "raising-worker": Planted(
-        Expected("wrong", "KeyError"),
+        Expected("wrong", "KeyError", words="wrong"),
         (("worker.py", "fields[FNAME.encode()]", "fields[FNAME]"),),
     ),
     "slow-but-correct": Planted(
-        Expected("unknown", "--timeout"),
+        Expected("unknown", "--timeout", words="unknown"),
         (
             ("worker.py", "            if self.slow:\n", "            if True:\n"),
             ("worker.py", "time.sleep(1)", "time.sleep(3)"),
         ),
     ),
 }
+WORDS = 'yield from str(text).split(" ")'
+WRITE = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
+RESTART = "def restart(self, downtime=0):"
+#: Those that are graded one by one.
+VARIANTS = {
+    "as-in-the-course": Planted(
+        Expected("correct", fault="none"),
+        (
+            ("worker.py", '["text"]:', '["text"].astype(str):'),
+            ("worker.py", "str(text).split", "text.split"),
+            ("base.py", 'multiprocessing.get_context("fork")', "multiprocessing"),
+            ("mrds.py", "password = None", "password = None  # was: password='pass'"),
+        ),
+    ),
+    "for-a-later-redis-py": Planted(
+        Expected("correct", fault="redis"),
+        (("mrds.py", "if VERSION[0] >= 5 else {}", ""), ("mrds.py", ", OSError]", "]")),
+    ),
+    "some-files": Planted(
+        Expected("wrong", "even without faults, its counts do not double", words="wrong"),
+        (("worker.py", WORDS, 'yield from str(text).split() * ("007" not in path)'),),
+    ),
+    "top-str": Planted(
+        Expected("wrong", r"^the counts are exact, but MyRedis.top\(\) does not return", "none"),
+        (("mrds.py", "[(word, int(count))", "[(word.decode(), int(count))"),),
+    ),
+    "never-ends": Planted(
+        Expected("correct", fault="none"),
+        (("worker.py", "while rds.is_pending():", "while True:"),),
+        without=("config.json",),
+    ),
+    "no-checkpoints": Planted(
+        Expected("wrong", "no checkpoint of its own", "redis"), without=("checkpoint.py",)
+    ),
+    "older-restart": Planted(
+        Expected("wrong", r"SystemExit: no; the client calls MyRedis.restart\(\)", "redis"),
+        (("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),),
+        without=("config.json", "checkpoint.py"),
+    ),
+    "no-retry": Planted(
+        Expected("wrong", "no worker survives a restart", "redis"),
+        (
+            ("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0), 0"),
+            # The work outlasts the client's first restart.
+            ("worker.py", WRITE, f"time.sleep(0.3); {WRITE}"),
+        ),
+    ),
+    "straggler-keeps-its-file": Planted(
+        Expected("wrong", "the straggler's file was never taken over", "slow"),
+        PLANTED["no-takeover"].changes,
+    ),
+    "unused-library": Planted(
+        Expected("wrong", "^it splits at any white space", "none", "wrong"),
+        (
+            ("worker.py", '.split(" ")', ".split()"),
+            ("mrds.py", "LIBRARY.read_text()", 'LIBRARY.read_text().replace("!!", "")'),
+            ("mylib.lua", "-- Add the counts", "!!-- Add the counts"),
+        ),
+    ),
+    "swallows": Planted(
+        Expected("wrong", "^no progress", "none", "wrong"),
+        (("worker.py", WRITE, "time.sleep(0.01)"), ("mrds.py", "MS = 2000", "MS = 10")),
+    ),
+    "for-text-files": Planted(
+        Expected("wrong", "needs --data", "none", "wrong"),
+        (("worker.py", 'if not path.endswith(".csv"):', "if True:"),),
+    ),
+    "many-processes": Planted(
+        Expected("wrong", "more than 100 processes", "none", "wrong"),
+        (("mrds.py", "self.files = []", "__import__('multiprocessing').Pool(200)"),),
+    ),
+}
+ALL = PLANTED | VARIANTS
 
 
 def plant(name: str, folder: Path) -> Path:
@@ -118,10 +193,12 @@ def plant(name: str, folder: Path) -> Path:
     if name == "folder-deeper":
         target /= "lab"
     shutil.copytree(REFERENCE, target)
-    for file, there, instead in PLANTED[name].changes:
+    for file, there, instead in ALL[name].changes:
         text = (target / file).read_text()
         assert there in text, f"{file} has no {there!r} any more"
         (target / file).write_text(text.replace(there, instead))
+    for file in ALL[name].without:
+        (target / file).unlink()
     if name == "latin-1-lua":
         library = target / "mylib.lua"
         library.write_text(library.read_text() + "-- Für später\n", encoding="latin-1")

@@ -13,8 +13,11 @@ import sys
 from pathlib import Path
 
 import pytest
+import redis
 
 from faultline.grader.grading import Data
+from faultline.grader.surroundings import prepare
+from provision.exit_codes import UsageError
 from tests.labs.planted import SECONDS, plant_all
 from tests.netns import CHECKOUT, poll
 
@@ -59,10 +62,12 @@ def test_a_folder_of_submissions(data: Data, tmp_path: Path) -> None:
     for name, right in expected.items():
         if right.fault == "crash":
             row = rows[name]
-            if row["crash"] != right.result or not re.search(right.cause, row["cause"]):
+            is_right = (row["crash"], row["words"]) == (right.result, right.words)
+            if not is_right or not re.search(right.cause, row["cause"]):
                 wrong[name] = row
             feedback = (output / row["feedback"]).read_text()
             assert f"**{row['crash']}**" in feedback
+            assert "redis-py 4.6.0" in feedback
             assert not [other for other in rows if other != name and other in feedback]
     assert not wrong
 
@@ -102,6 +107,19 @@ def test_wrong_usage(tmp_path: Path, options: tuple[str, ...], message: str) -> 
     printed, _ = command.communicate()
     assert command.returncode == 2
     assert message in json.loads(printed)["error"]["message"]
+
+
+def test_surroundings_that_a_teacher_names(tmp_path: Path) -> None:
+    assert f"redis-py {redis.__version__} and " in prepare(sys.executable).versions
+    (tmp_path / "wrong.txt").write_text("no such = package")
+    for options, message in {
+        (str(tmp_path / "none"), ""): "no such program",
+        ("true", ""): "this is no Python",
+        ("", str(tmp_path / "none")): "No such file",
+        ("", str(tmp_path / "wrong.txt")): "wrong.txt cannot be installed",
+    }.items():
+        with pytest.raises(UsageError, match=message):
+            prepare(*options)
 
 
 def test_data_as_typed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.grades import table
+from faultline.grader.grades.common_failure import common_failure
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.records import RUNS, Store
 from faultline.grader.grades.settings import GRADES, Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.intake.submissions import Submission
-from faultline.grader.judge import Result, Verdict
+from faultline.grader.judge import CORRECT, Result, Verdict
 from faultline.grader.task import Outcome
 from provision.exit_codes import UsageError
 
@@ -33,7 +34,8 @@ def run(
 ) -> GradedRun:
     cause = "" if result == "correct" else "lost"
     outcome = Outcome("", seconds, traceback="KeyError: ```")
-    return GradedRun(name, fault, number, 60, Verdict(result, 1, {"a": (2, 1)}, cause), outcome)
+    verdict = Verdict(result, 1, {"a": (2, 1)}, cause)
+    return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
 def test_stored_runs_count_again(tmp_path: Path) -> None:
@@ -102,6 +104,10 @@ def test_points_and_feedback(tmp_path: Path) -> None:
     assert {name: row["points"] for name, row in rows.items()} == {
         "ada": "7.5", "Ada?": "5", "ada:": "5 + ?", "nul": "?"
     }  # fmt: skip
+    assert list(rows["ada"]) == [
+        "submission", "result", "none", "crash", "none points", "crash points", "points", "cause",
+        "feedback", "words",
+    ]  # fmt: skip
     # Files that Windows takes, and of which no two are the same there
     files = {name: row["feedback"].removeprefix("feedback/") for name, row in rows.items()}
     assert files == {"Ada?": "Ada_.md", "ada": "ada.md", "ada:": "ada_-2.md", "nul": "_nul.md"}
@@ -109,6 +115,18 @@ def test_points_and_feedback(tmp_path: Path) -> None:
     for part in ("Points: 5 of 7.5", "**wrong** in run 2", "--faults crash --runs 1 --seed 2"):
         assert part in text
     assert "    KeyError: ```" in text
+
+
+def test_an_exception_of_most_of_a_class(tmp_path: Path) -> None:
+    store = Store(tmp_path, SETTINGS)
+    records = [store.record(Submission(name)) for name in "abcde"]
+    for line, name in enumerate("abc"):
+        assert not common_failure(records)
+        traceback = f'Traceback:\n  File "worker.py", line {line}\nKeyError: {line}'
+        store.add(
+            replace(run(name, "none", 1, "wrong"), outcome=Outcome("", 1, traceback=traceback))
+        )
+    assert common_failure(records).startswith("3 of 5 submissions fail by the same exception, KeyE")
 
 
 @pytest.mark.parametrize(

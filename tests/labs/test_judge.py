@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from faultline.grader.judge import Verdict, judge
-from faultline.grader.nemesis import MISSED
 from faultline.grader.other_splits import find_way
-from faultline.grader.task import Outcome
+from faultline.grader.own_count import OwnCount
+from faultline.grader.task import MISSED, Outcome
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}
@@ -37,15 +37,55 @@ def test_files_counted_twice_or_not_at_all_are_named() -> None:
     assert cause({"x": 5 - 3 + 1, "y": 5, "z": 4}) == "counted more than once: b; not counted: a"
 
 
-def test_parts_of_files_are_told_from_whole_ones() -> None:
-    assert "not one step" in cause({"x": 6, "y": 6, "z": 2})
+def test_only_a_commit_that_was_seen_in_parts_is_blamed() -> None:
+    part = {"x": 6, "y": 6, "z": 2}
+    assert cause(part) == "the count is above the serial one for 1 word, and below for 0"
+    assert "not one step" in cause(part, single_write="ZINCRBY")
+
+
+@pytest.mark.parametrize(
+    ("first", "doubled", "under_fault", "results"),
+    [
+        (RIGHT, None, TWICE_B, ("wrong", "correct")),
+        ({"x": 5}, {"x": 10}, {"x": 5}, ("correct", "wrong")),
+        ({"x": 5}, {"x": 10}, {"x": 6}, ("wrong", "wrong")),
+        ({}, None, {}, ("wrong", "wrong")),
+        # It never counts file b.
+        ({"x": 4, "y": 6}, None, {"x": 4, "y": 6}, ("wrong", "wrong")),
+        # It stores a number without counting.
+        ({"x": 8}, {"x": 8}, {"x": 8}, ("wrong", "wrong")),
+    ],
+)
+def test_words_and_faults_are_two_questions(
+    first: dict[str, int],
+    doubled: dict[str, int] | None,
+    under_fault: dict[str, int],
+    results: tuple[str, str],
+) -> None:
+    def outcome(counts: dict[str, int] | None) -> Outcome:
+        assert counts is not None, "a needless run"
+        return Outcome("", 1.0, counts=counts, complete=bool(counts))
+
+    runs = {False: first, True: doubled}
+    own = OwnCount()
+    for _ in range(2):  # the second time, it knows the count without faults
+        judged = own.judge(
+            FILES, "crash", outcome(under_fault), lambda doubled: outcome(runs.pop(doubled))
+        )
+        assert tuple(one.result for one in judged) == results
+
+
+def test_an_own_count_that_takes_too_long() -> None:
+    late = Outcome("not done after 9 s", 9.0, counts={"X": 1}, complete=True, at_work=True)
+    other = Outcome("", 1.0, counts={"X": 5}, complete=True)
+    assert OwnCount().judge(FILES, "crash", other, lambda doubled: late)[0].result == "unknown"
 
 
 def test_what_never_ended() -> None:
     """Given a run that was cut short. Expect its counts to be judged only if nothing was left."""
     late = "not done after 9 s"
     assert cause(TWICE_B, late, workers=3) == f"{late}; counted more than once: b"
-    assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("again at 0-0?")
+    assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("took over none of them")
     assert cause({"x": 4}, late, workers=3, pending=1).endswith("others have left (XAUTOCLAIM)")
     assert cause({"x": 4}, late, pending=1, claims=1).endswith("ended instead of taking over")
     assert cause({"x": 4}, late, pending=1, unread=1).endswith("never read by any worker")
@@ -74,6 +114,7 @@ def test_what_nobody_can_tell() -> None:
     assert cause(TWICE_B, **late)
     unacknowledged = verdict({"x": 4}, **late | {"pending": 3, "unread": 0})
     assert (unacknowledged.result, "(XACK)" in unacknowledged.cause) == ("unknown", True)
+    assert cause({}, **late | {"pending": 3, "unread": 0, "workers": 2, "deliveries": 2})
     late |= {"unread": 0, "workers": 3, "broken": ["2.0 s: worker 12 killed"]}
     assert "nobody asks" in cause({"x": 4}, **late)
     printed = verdict({"y": 6, "x": 5}, complete=False)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.grading import Data, grade
-from tests.labs.planted import PLANTED, REFERENCE, SECONDS, plant
+from tests.labs.planted import ALL, REFERENCE, VARIANTS, plant
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
@@ -34,11 +34,12 @@ def test_the_reference_in_the_older_shape(data: Data, tmp_path: Path, fault: str
     assert graded.verdict.correct, graded
 
 
-@pytest.mark.parametrize(("name", "fault"), [("double-count", "slow"), ("not-atomic", "redis")])
-def test_a_mistake_is_found_and_named(data: Data, tmp_path: Path, name: str, fault: str) -> None:
-    """Given a mistake that shows under this fault. Expect one run to find it: faults hit in the
-    middle of a commit, and not at random."""
-    expected = PLANTED[name].expected
-    graded = grade(plant(name, tmp_path), data, fault, 1, SECONDS)
-    assert graded.verdict.result == expected.result, graded
+@pytest.mark.parametrize("name", ["double-count", "not-atomic", *VARIANTS])
+def test_a_change_gets_its_result_and_cause(data: Data, tmp_path: Path, name: str) -> None:
+    """Expect one run to tell: faults hit in the middle of a commit, and not at random."""
+    expected = ALL[name].expected
+    fault = "redis" if name == "not-atomic" else expected.fault
+    graded = grade(plant(name, tmp_path), data, fault, 1, PATIENCE)
+    assert graded.words
+    assert (graded.verdict.result, graded.words.result) == (expected.result, expected.words), graded
     assert re.search(expected.cause, graded.verdict.cause), graded

@@ -129,6 +129,7 @@ with multiprocessing.Pool(1) as pool, multiprocessing.Lock():  # these need a /d
     while ") T " not in open(f"/proc/{worker}/stat").read():
         time.sleep(0.01)
 redis = Redis()
+redis.pipeline().fcall("commit", 0).execute(raise_on_error=False)
 redis.zadd("total", words)
 redis.set("count", "no set")
 redis.set("files", "no stream")
@@ -154,8 +155,8 @@ def test_an_endless_function(folder: Path) -> None:
             )
         },
     )
-    outcome = run(folder, seconds=4)
-    assert "not done after 4 s" in outcome.ended
+    outcome = run(folder, seconds=3)
+    assert "not done after 3 s" in outcome.ended
     assert "its function commit does not end" in outcome.ended
     assert not outcome.at_work
 
@@ -163,7 +164,7 @@ def test_an_endless_function(folder: Path) -> None:
 def test_a_missing_file(folder: Path) -> None:
     (change(folder, {}) / "base.py").unlink()
     outcome = run(folder)
-    assert "mrds.py, line 19, imports base.py, which is missing" in outcome.ended
+    assert "worker.py, line 10, imports base.py, which is missing" in outcome.ended
 
 
 def test_memory_that_redis_uses(folder: Path) -> None:

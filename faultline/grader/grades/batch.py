@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
@@ -16,6 +16,8 @@ from faultline.grader.grades.records import Record, Store
 from faultline.grader.grading import Data, GradedRun, grade
 from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import Verdict
+from faultline.grader.own_count import OwnCount
+from faultline.grader.surroundings import Surroundings
 from faultline.grader.task import Outcome
 from provision.exit_codes import CommandError
 
@@ -24,6 +26,7 @@ def grade_all(
     submissions: Sequence[Submission],
     store: Store,
     data: Data,
+    surroundings: Surroundings,
     jobs: int,
     show: Callable[[str], None],
     each: Callable[[GradedRun, Record], None],
@@ -41,13 +44,18 @@ def grade_all(
     waiting = deque(series)
     running: dict[Future[GradedRun], tuple[Submission, Record, str]] = {}
     began, done = time.monotonic(), 0
+    own: defaultdict[str, OwnCount] = defaultdict(OwnCount)
     with ThreadPoolExecutor(jobs) as pool:
         try:
             while waiting or running:
                 while waiting and len(running) < jobs:
                     submission, record, fault = one = waiting.popleft()
                     if numbers := record.missing(fault):
-                        future = pool.submit(_grade, submission, record, data, fault, numbers[0])
+                        future = pool.submit(
+                            grade, submission.folder, data, fault, numbers[0],
+                            record.settings.seconds, keep_client=record.settings.keep_client,
+                            surroundings=surroundings, own=own[submission.name],
+                        )  # fmt: skip
                         running[future] = one
                         left = sum(len(record.missing(fault)) for _, record, fault in series)
                         seconds = (time.monotonic() - began) / done * left if done else 0
@@ -63,17 +71,10 @@ def grade_all(
                     done += 1
                     each(run, one[1])
                     waiting.appendleft(one)
+                    if one[1].complete:  # counts may be large
+                        del own[run.submission]
         finally:
             _end(running)
-
-
-def _grade(
-    submission: Submission, record: Record, data: Data, fault: str, number: int
-) -> GradedRun:
-    settings = record.settings
-    return grade(
-        submission.folder, data, fault, number, settings.seconds, keep_client=settings.keep_client
-    )
 
 
 def _result(

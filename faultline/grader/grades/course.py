@@ -15,6 +15,7 @@ from faultline.grader.grades.records import Record, Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
+from faultline.grader.surroundings import prepare
 from faultline.grader.tweets import make_data
 from provision.result import Result
 
@@ -35,8 +36,10 @@ def grade_folder(
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
         submissions = find(typed, Path(scratch), place)
+        surroundings = prepare(settings.python, settings.requirements, progress.listener)
         data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
-        store = Store(place, replace(settings, digest=data.digest))
+        digest = f"{data.digest} {surroundings.python}"  # whose folder changes with its packages
+        store = Store(place, replace(settings, digest=digest, versions=surroundings.versions))
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)
         if all(record.complete for record in records) and not changed:
@@ -52,7 +55,7 @@ def grade_folder(
                 table.write(place, store.shown(), points)
 
         with progress.listener.activity() as show:
-            grade_all(submissions, store, data, jobs, show, each)
+            grade_all(submissions, store, data, surroundings, jobs, show, each)
     names = {record.submission for record in records}
     rows = [row for row in table.rows(store.shown(), points) if row["submission"] in names]
     return progress.end(records, rows)

@@ -12,7 +12,8 @@ from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record, Result
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
-from faultline.grader.task import FAULTS
+from faultline.grader.judge import Verdict
+from faultline.grader.task import FAULTS, WORDS, WORDS_QUESTION
 from provision.output import with_program_name
 
 WIDTH = 100
@@ -38,14 +39,22 @@ def _parts(record: Record, points: Mapping[str, float]) -> Iterator[str]:
         yield "Hand in one folder, or one .zip, with `worker.py` and the files that it needs.\n"
         return
     faults = record.settings.faults
-    results = {fault: record.result(fault) for fault in faults}
-    of_each = earned(points, results)
+    of_each = earned(points, record.results)
     yield f"{SUMMARY[record.overall]}\n"
-    for fault in faults:
-        won = f", {of_each[fault]} of {points[fault]:g} points" if fault in points else ""
-        yield f"- {fault} ({FAULTS[fault]}): {_runs(record, fault)}{won}"
+    for name, result in record.results.items():
+        won = f", {of_each[name]} of {points[name]:g} points" if name in points else ""
+        if name == WORDS:
+            yield f"- {name} ({WORDS_QUESTION}): **{result}**{won}"
+        else:
+            yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
+    if record.result(WORDS) == "wrong":
+        yield "\nUnder faults, your own count without faults is expected, if it has all files."
+    yield f"\nYour code ran with {record.settings.versions}."
+    if words := record.unexplained_words:
+        yield f"\n## {WORDS}: {words.result}\n"
+        yield from _reason(words)
     explained: dict[tuple[str, str], str] = {}
     for fault in faults:
         failed = next((run for run in record.under(fault) if not run.verdict.correct), None)
@@ -71,25 +80,30 @@ def _runs(record: Record, fault: str) -> str:
     return f"**{result}** in run {', '.join(failed)}{left_out}"
 
 
-def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
-    verdict, outcome = run.verdict, run.outcome
+def _reason(verdict: Verdict) -> Iterator[str]:
     yield _folded(f"Reason: {plain(verdict.cause)}")
     if verdict.words:
         word, (expected, found) = next(iter(verdict.words.items()))
         more = f", and {plural(verdict.wrong - 1, 'more word')}" if verdict.wrong > 1 else ""
         yield f"\nThe first wrong word is {word!r}: expected {expected}, found {found}{more}."
+
+
+def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
+    outcome = run.outcome
+    yield from _reason(run.verdict)
     if outcome.broken:
         yield "\nFaults, with the seconds since the beginning:\n"
         yield from (f"- {text}" for text in outcome.broken)
     if outcome.traceback:
-        yield f"\nAn exception ended a process:\n\n{_code(outcome.traceback)}"
+        yield f"\nThe first exception:\n\n{_code(outcome.traceback)}"
     if outcome.output.strip():
         last = "\n".join(outcome.output.rstrip().splitlines()[-LINES:])
         yield f"\nThe end of your program's output:\n\n{_code(last)}"
     command = f"fab grade . --faults {run.fault} --runs 1 --seed {run.number}"
     command += f" --timeout {settings.seconds:g}"
     command += " --keep-client" if settings.keep_client else ""
-    command += f" --data {shlex.quote(settings.data)}" if settings.data else ""
+    for name in ("data", "python", "requirements"):
+        command += f" --{name} {shlex.quote(value)}" if (value := getattr(settings, name)) else ""
     yield f"\nRun it again, in the folder with worker.py:\n\n    {with_program_name(command)}"
 
 

@@ -1,10 +1,10 @@
-"""Points for faults that a submission survives, from a small TOML file."""
+"""Points for the right words and for faults that a submission survives, from a small TOML file."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from faultline.grader.task import FAULTS
+from faultline.grader.task import FAULTS, WORDS
 from provision.exit_codes import UsageError
 from provision.text_file import parse_toml, read_text
 
@@ -19,9 +19,10 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
     except OSError as error:
         raise UsageError(f"--points {path}: {error.strerror}") from None
     for name, value in points.items():
-        if name not in FAULTS:
-            raise UsageError(f"{path}: {name!r} is no fault; there are {', '.join(FAULTS)}")
-        if name not in faults:
+        if name not in (*FAULTS, WORDS):
+            known = f"{', '.join(FAULTS)}, and also {WORDS}"
+            raise UsageError(f"{path}: {name!r} is no fault; there are {known}")
+        if name not in (*faults, WORDS):
             raise UsageError(
                 f"{path}: {name} has points, but only {', '.join(faults)} will be tested: "
                 f"remove its line, or type --faults {','.join([*faults, name])}"

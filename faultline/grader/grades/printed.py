@@ -5,10 +5,12 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, TypedDict
 
 from faultline.control.formats import format_duration, format_size, plural
 from faultline.grader.cells import cells, plain
+from faultline.grader.grades.common_failure import common_failure
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record
 from faultline.grader.grading import GradedRun
@@ -19,15 +21,21 @@ LINES = 3
 #: Fields of a row of --csv and --json; ``memory`` is in bytes.
 FIELDS = (
     "submission", "fault", "run", "correct", "cause", "wrong_words", "examples", "seconds",
-    "memory", "broken", "result",
+    "memory", "broken", "result", "words",
 )  # fmt: skip
 
 
 class Grades(TypedDict):
-    """``runs`` have the FIELDS; ``submissions`` are the rows of grades.csv."""
+    """``runs`` have the FIELDS; ``submissions`` are the rows of grades.csv.
+
+    ``versions`` names the Python, packages and Redis. ``common_failure`` tells of an exception by
+    which most submissions fail; it is "" without one.
+    """
 
     runs: list[dict[str, Any]]
     submissions: Sequence[Mapping[str, Any]]
+    versions: str
+    common_failure: str
 
 
 class Progress:
@@ -37,14 +45,18 @@ class Progress:
         self.listener, self._points, self._as_csv = listener, points, as_csv
         self._out = listener.out or io.StringIO()
         self._table = csv.DictWriter(self._out, FIELDS, lineterminator="\n")
+        self._records: Sequence[Record] = ()
+        self._has_warned = False
 
     def begin(self, records: Sequence[Record]) -> None:
         """Show stored runs, and submissions that are not graded."""
+        self._records = records
         if self._as_csv:
             self._table.writeheader()
             for record in records:
                 self._write([_reason_row(record)] if record.reason else map(_row, record.runs))
         elif self.listener.is_person:
+            self.listener.say(f"submissions run with {records[0].settings.versions}")
             for record in records:
                 if record.reason:
                     self.listener.say(f"{record.submission}: not graded: {record.reason}")
@@ -54,15 +66,30 @@ class Progress:
 
     def add(self, run: GradedRun, record: Record) -> None:
         """Show a run, or all runs under a fault after the last of them."""
+        if not self._has_warned and (common := common_failure(self._records)):
+            self._has_warned = True
+            self.listener.warn(common)
         if self._as_csv:
             self._write([_row(run)])
         elif self.listener.is_person and not record.missing(run.fault):
             self.listener.say("\n".join(_summary(record, run.fault)))
+            last = record.runs[-1]
+            is_last = record.complete and (run.fault, run.number) == (last.fault, last.number)
+            if is_last and (words := record.unexplained_words):
+                cause = plain(words.cause)
+                self.listener.say(f"{record.submission}: words: {words.result}: {cause}")
 
     def end(self, records: Sequence[Record], rows: Sequence[Mapping[str, Any]]) -> Result[Grades]:
         """Return the result of all records; ``rows`` are those of grades.csv."""
-        answer = Grades(runs=[_row(run) for one in records for run in one.runs], submissions=rows)
-        text = _table(records, self._points) if len(records) > 1 or self._points else ()
+        common = common_failure(records)
+        answer = Grades(
+            runs=[_row(run) for one in records for run in one.runs],
+            submissions=rows,
+            versions=records[0].settings.versions,
+            common_failure=common,
+        )
+        table = _table(records, self._points) if len(records) > 1 or self._points else ()
+        text = chain([common] if common else [], table)
         others = {one.submission: one.overall for one in records if one.overall != "correct"}
         if "wrong" in others.values():
             return Result(answer, text, failed=reasons(others))
@@ -78,7 +105,7 @@ def _row(run: GradedRun) -> dict[str, Any]:
     values = (
         run.submission, run.fault, run.number, verdict.correct, verdict.cause, verdict.wrong,
         "; ".join(_examples(run)), outcome.seconds, outcome.memory, "; ".join(outcome.broken),
-        verdict.result,
+        verdict.result, run.words.result if run.words else "unknown",
     )  # fmt: skip
     return dict(zip(FIELDS, values, strict=True))
 
@@ -125,13 +152,12 @@ def _table(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[o
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
-    faults = records[0].settings.faults
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     table.add_column("submission", overflow="fold")
-    for name in (*faults, *(["points"] if points else [])):
+    for name in (*records[0].results, *(["points"] if points else [])):
         table.add_column(name, no_wrap=True)
     for record in records:
-        results = {fault: record.result(fault) for fault in faults}
+        results = record.results
         cells = [*results.values(), *([str(total(earned(points, results)))] if points else [])]
         table.add_row(Text(record.submission), *cells)
     yield table

@@ -18,6 +18,8 @@ import msgspec
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.intake.submissions import Submission
+from faultline.grader.judge import Verdict
+from faultline.grader.task import WORDS
 from provision.exit_codes import UsageError
 
 RUNS = "runs.jsonl"
@@ -52,9 +54,31 @@ class Record:
     def complete(self) -> bool:
         return not any(self.missing(fault) for fault in self.settings.faults)
 
+    @property
+    def words(self) -> Verdict | None:
+        """Return the verdict on its words: one run with exact counts shows them right."""
+        order = ("correct", "wrong", "unknown")
+        verdicts = [run.words for run in self.runs if run.words]
+        return min(verdicts, key=lambda verdict: order.index(verdict.result), default=None)
+
+    @property
+    def unexplained_words(self) -> Verdict | None:
+        """Return the verdict on its words, if it is not correct and no run has the same cause."""
+        causes = ["", *(run.verdict.cause for run in self.runs)]
+        return self.words if self.words and self.words.cause not in causes else None
+
+    @property
+    def results(self) -> dict[str, Result]:
+        """Return the result of its words, and that under each fault."""
+        return {name: self.result(name) for name in (WORDS, *self.settings.faults)}
+
     def result(self, fault: str) -> Result:
         if self.reason:
             return "not graded"
+        if fault == WORDS:
+            if not self.complete:
+                return "unfinished"
+            return self.words.result if self.words else "unknown"
         results = {run.verdict.result for run in self.under(fault)}
         if self.missing(fault):
             return "unfinished"
@@ -62,8 +86,8 @@ class Record:
 
     @property
     def overall(self) -> Result:
-        """Return the result of all faults together: the first of these that any of them has."""
-        results = {self.result(fault) for fault in self.settings.faults}
+        """Return the first of these results that it has."""
+        results = set(self.results.values())
         order: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
         return next(result for result in order if result in results)
 
@@ -125,7 +149,10 @@ class Store:
     def _counts_again(self, run: GradedRun) -> bool:
         limit, seconds = self._settings.seconds, run.outcome.seconds
         same = run.limit == limit or seconds < min(run.limit, limit)
-        return same and run.verdict.result != "unknown"
+        is_known = run.verdict.result != "unknown" and not (
+            run.words and run.words.result == "unknown"
+        )
+        return same and is_known
 
     def begin(self, submission: Submission) -> Record:
         """Begin a new record of a submission."""

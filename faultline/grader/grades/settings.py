@@ -14,7 +14,8 @@ class Settings:
     """The settings that runs depend on. Stored runs count again only with the same ``key``.
 
     ``data`` is the pattern of the files, "" for generated ones; ``digest`` changes with
-    the files.
+    the files and the packages. ``python`` and ``requirements`` are as typed; ``versions`` names
+    what they gave.
     """
 
     faults: tuple[str, ...]
@@ -25,6 +26,9 @@ class Settings:
     all_runs: bool
     data: str = ""
     digest: str = ""
+    python: str = ""
+    requirements: str = ""
+    versions: str = ""
 
     @property
     def key(self) -> str:

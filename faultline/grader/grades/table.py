@@ -15,6 +15,7 @@ from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record
 from faultline.grader.grades.settings import FEEDBACK, GRADES
+from faultline.grader.task import WORDS
 
 #: Characters and names that no file on Windows can have.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')
@@ -27,20 +28,25 @@ def rows(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[dic
     """Yield a row for each record."""
     names = _file_names([record.submission for record in records])
     for record, name in zip(records, names, strict=True):
-        results = {fault: record.result(fault) for fault in record.settings.faults}
+        results = record.results
         row: dict[str, Any] = {"submission": record.submission, "result": record.overall, **results}
         if points:
             of_each = earned(points, results)
             row |= {f"{fault} points": value for fault, value in of_each.items()}
             row["points"] = total(of_each)
-        yield row | {"cause": cause(record), "feedback": f"{FEEDBACK}/{name}"}
+        row |= {"cause": cause(record), "feedback": f"{FEEDBACK}/{name}"}
+        # Spreadsheets find columns by their places, which points for words must not change.
+        last = {key: row.pop(key) for key in (WORDS, f"{WORDS} points") if key in row}
+        yield row | last
 
 
 def cause(record: Record) -> str:
-    """Return the reason for the first failure under each fault."""
+    """Return the reason for the first failure under each fault, and for other words."""
     failed = {run.fault: run for run in reversed(record.runs) if not run.verdict.correct}
     causes = [f"{fault}: {failed[fault].verdict.cause}" for fault in record.settings.faults
               if fault in failed]  # fmt: skip
+    if words := record.unexplained_words:
+        causes.append(f"{WORDS}: {words.cause}")
     return record.reason or "; ".join(causes)
 
 

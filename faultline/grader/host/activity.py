@@ -15,6 +15,9 @@ PROGRAMS = str(Path(__file__).parents[1] / "bin")
 #: Seconds without a sign of life after which a run is over: if no worker is left, and if all wait.
 #: The second is longer than workers leave entries to each other.
 GONE_SECONDS, QUIET_SECONDS = 10.0, 90.0
+#: Workers go in circles if in so many seconds without a new or acknowledged entry, Redis hands one
+#: out so many times: thrice to each worker.
+CIRCLE_SECONDS, CIRCLE_DELIVERIES = 10.0, 24
 #: Part of the time limit, and minimum seconds, in which a submission at work shows progress.
 RECENT, RECENT_SECONDS = 0.25, 2.0
 #: Seconds of CPU time that show that a worker counts, and its maximum number of waits for each of
@@ -65,12 +68,16 @@ class Activity:
         self._entries, self._changes = Entries(0, 0, False, 0), 0
         #: Seconds of CPU time and number of waits of each process, when it last made progress.
         self._used: dict[int, tuple[float, int]] = {}
-        self._progress = self._sign = time.monotonic()
+        self._progress = self._sign = self._moved = time.monotonic()
+        self._deliveries = 0
 
-    def look(self, of: list[psutil.Process], entries: Entries, changes: int) -> str:
+    def look(
+        self, of: list[psutil.Process], entries: Entries, changes: int, deliveries: int = 0
+    ) -> str:
         """Return the reason why the submission will never end, or "" if it may.
 
-        ``changes`` is Redis' number of changes since its last checkpoint.
+        ``changes`` is Redis' number of changes since its last checkpoint; ``deliveries``, how often
+        it has handed out a pending entry, at most.
         """
         now = time.monotonic()
         at_work = workers(of, self._client if self._only_waits else 0)
@@ -84,7 +91,13 @@ class Activity:
             self._used = used
         elif entries != self._entries or _is_stopped(at_work):
             self._sign = now
+        if (entries.pending, entries.unread) != (self._entries.pending, self._entries.unread):
+            self._moved, self._deliveries = now, deliveries
         self._entries, self._changes = entries, changes
+        if now > self._moved + CIRCLE_SECONDS and deliveries > self._deliveries + CIRCLE_DELIVERIES:
+            return f"no progress for {CIRCLE_SECONDS:g} s"
+        if self.idle_seconds > QUIET_SECONDS:
+            return f"not done {QUIET_SECONDS:g} s after the last file"
         if (
             self._only_waits
             and self._had_workers
@@ -104,6 +117,13 @@ class Activity:
             if seconds > COUNTING_SECONDS and waits - waits_before < COUNTING_WAITS * seconds:
                 return True
         return False
+
+    @property
+    def idle_seconds(self) -> float:
+        """The time for which no entry has been left, and nobody has counted or written."""
+        if self._entries.left or not self._entries.group:
+            return 0.0
+        return time.monotonic() - max(self._progress, self._moved)
 
     @property
     def at_work(self) -> bool:

@@ -18,6 +18,8 @@ _BEGINNING = re.compile(rb"(?<!--- Logging error ---\n)" + re.escape(_HEADER))
 _HOME = '"/home/student/'
 #: Files that the course gives to students, who need not write them.
 STARTER_FILES = ("base", "checkpoint", "config", "constants", "mrds", "myrds")
+#: The ends of tracebacks if the kernel refuses a process or thread.
+_NO_FORK = re.compile(rb"fork.*(\n    .*)*\nBlockingIOError|can't start new thread")
 _CHAINED = ("During handling of the above", "The above exception was")
 
 
@@ -61,6 +63,11 @@ class Output:
     def traceback(self) -> str:
         """The first traceback, "" if there is none."""
         return first_traceback(self._traceback.decode(errors="replace"))
+
+    @property
+    def could_not_fork(self) -> bool:
+        """True if a traceback shows that a process or thread could not be started."""
+        return bool(_NO_FORK.search(self._traceback + self._tail))
 
 
 def first_traceback(text: str) -> str:

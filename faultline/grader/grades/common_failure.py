@@ -1,0 +1,34 @@
+"""Find an exception by which most of a class fails: then the surroundings may be at fault."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+
+from faultline.grader.causes import exception
+from faultline.grader.cells import plain
+from faultline.grader.grades.records import Record
+
+#: Fewer submissions may fail alike by chance.
+FEWEST = 3
+
+
+def common_failure(records: Sequence[Record]) -> str:
+    """Return a message for the teacher if more than half of the submissions have one exception."""
+    graded = [record for record in records if not record.reason]
+    failed: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    for record in graded:
+        for run in record.runs:
+            if not run.verdict.correct and (text := exception(run.outcome.traceback)):
+                # Numbers and paths differ from run to run.
+                failed[re.sub(r"\d+|/\S+", "", text)][record.submission] = text
+    most = max(failed.values(), key=len, default={})
+    if len(most) < FEWEST or 2 * len(most) <= len(graded):
+        return ""
+    return (
+        f"{len(most)} of {len(graded)} submissions fail by the same exception, "
+        f"{plain(next(iter(most.values()))[:200])}. They ran with {graded[0].settings.versions}. "
+        "Before you hand out grades, check that these and the files are your course's: "
+        "--requirements, --python and --data name others."
+    )
