@@ -33,7 +33,7 @@ def serve(
     error. In the end it sends the exit code as one byte. If the client leaves before, the child
     gets the signal ``stop``.
     """
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody waits for children
+    signal.signal(signal.SIGCHLD, _reap)
     for client in clients:
         gc.freeze()  # children then share this memory: their collectors do not write to it
         with client:
@@ -43,6 +43,13 @@ def serve(
                     _child(client, run, greeting, stop)
                 finally:
                     os._exit(0)
+
+
+def _reap(*_: object) -> None:
+    """Wait for ended children. With SIG_IGN, their processor time would be in nobody's account."""
+    with suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
 
 
 def _child(client: socket.socket, run: Callable[[bytes], int], greeting: bytes, stop: int) -> None:
