@@ -6,12 +6,15 @@ from functools import partial
 
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import HIGHER
 
 
 @experiment(yes="higher")
 def paused_host(lab: LabCluster) -> Arms:
     """Does a job take longer if the workers of one host stand still for five seconds?"""
     text = lab.long_text()
+    why = "The other hosts take over the splits. But a third of the workers is missing meanwhile."
+    lab.explain(why, {"one host": HIGHER})
 
     def count(*faults: str) -> float:
         lab.cluster(slow=True)

@@ -7,6 +7,7 @@ machine with few cores, and a job lasts long enough to break something meanwhile
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
@@ -17,11 +18,21 @@ from faultline.control.cluster import Answer
 from faultline.control.formats import plural
 from faultline.core_cluster import CoreCluster
 from faultline.experiments import text
+from faultline.experiments.others import Meter
 from faultline.own_cluster import write_inventory
 from provision.exit_codes import CommandError
+from provision.named_inventory import open_inventory
+from wc.core.worker_files import live_workers
 
 #: Percent of a core for each worker of a slow cluster.
 SLOW = 5
+#: A cluster, unless an experiment asks for another: hosts, workers of each, and their lease.
+HOSTS, PER_HOST, LEASE_SECONDS = 3, 2, 2
+WORKERS = HOSTS * PER_HOST
+#: Time limit for workers to start, a job to begin, or to recount what Redis has lost, seconds.
+BEGIN_SECONDS = 30.0
+#: Seconds between two looks at a host's files.
+POLL_SECONDS = 0.02
 #: Settings that say nothing more to readers of a report.
 UNTOLD = ("per_host", "raft_server", "raft_module")
 
@@ -31,7 +42,7 @@ class Bed:
 
     ``folder`` is for text and the inventory, and open to all users; ``quick`` asks for less text
     and shorter runs; ``scale`` is a factor for all work. ``conditions`` describes text, cluster and
-    limits, for the report.
+    limits, for the report. ``meter`` measures others, but not while the bed is prepared.
     """
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
@@ -41,6 +52,7 @@ class Bed:
         self.scale = 1
         self.conditions: list[str] = []
         self.workers = 0
+        self.meter = Meter()
         self.inventory = folder / "inventory.toml"
         self._cluster = CoreCluster(self.inventory)
         self._provisioned: dict[str, Any] | None = None
@@ -74,7 +86,8 @@ class Bed:
         megabytes *= self.scale
         self.tell(f"{megabytes:,g} MB of text in {plural(len(sizes), 'file')}")
         folder = self.folder / f"text-{megabytes:g}-{crc32(repr(sizes).encode()):x}"
-        return text.make(folder, megabytes, sizes)
+        with self.meter.paused():
+            return text.make(folder, megabytes, sizes)
 
     def delete_text(self) -> None:
         """Delete all text: an experiment may need gigabytes."""
@@ -90,13 +103,17 @@ class Bed:
 
     # The cluster.
 
-    def cluster(self, *, slow: bool = False, hosts: int = 3, **tables: dict[str, Any]) -> None:
+    def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: dict[str, Any]) -> None:
         """Provision a cluster with these inventory tables, unless it has them.
 
         ``slow`` limits its workers to SLOW percent of a core.
         """
         settings = {"slow": slow, "hosts": hosts, **tables}
-        workers = {"per_host": 2, "lease_seconds": 2, **tables.get("workers", {})}
+        workers = {
+            "per_host": PER_HOST,
+            "lease_seconds": LEASE_SECONDS,
+            **tables.get("workers", {}),
+        }
         self.workers = hosts * workers["per_host"]
         self.tell(f"{hosts} hosts with {plural(workers['per_host'], 'worker')} each")
         for table, values in tables.items():
@@ -105,9 +122,13 @@ class Bed:
                 self.tell(f"[{table}] {', '.join(named)}")
         if slow:
             self.tell(f"Each worker may use {SLOW} % of a core")
-        if settings == self._provisioned:
-            return
-        tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
+        if settings != self._provisioned:
+            tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
+            with self.meter.paused():
+                self._provision(tables, hosts, slow=slow)
+            self._provisioned = settings
+
+    def _provision(self, tables: dict[str, Any], hosts: int, *, slow: bool) -> None:
         accepted = self.inventory.read_text("utf-8") if self._provisioned else ""
         write_inventory(self.inventory, self.name, tables, hosts)
         was_slow = (self._provisioned or {}).get("slow", False)
@@ -120,15 +141,29 @@ class Bed:
             if accepted:  # `destroy` needs an inventory that is accepted
                 self.inventory.write_text(accepted, "utf-8")
             raise
+        self._await_workers()
         if slow:
             limit = ("--cpu", str(SLOW), "--for", "24h", "--unmeasured")
             self.fab("slow-worker", "--all", *limit)
-        self._provisioned = settings
+
+    def _await_workers(self) -> None:
+        """Wait until all workers have started, or for BEGIN_SECONDS.
+
+        Otherwise the first job's time includes their start, which takes slow workers seconds.
+        """
+        inventory = open_inventory(str(self.inventory))
+        folders = [Path(inventory.folder(host), "jobs") for host in inventory.hosts]
+        until = time.monotonic() + BEGIN_SECONDS
+        while sum(len(live_workers(jobs)) for jobs in folders) < self.workers:
+            if time.monotonic() > until:
+                break
+            time.sleep(POLL_SECONDS)
 
     def reset(self) -> None:
         """Destroy the cluster."""
         if self._provisioned is not None:
-            self.fab("destroy", "--yes")
+            with self.meter.paused():
+                self.fab("destroy", "--yes")
             self._provisioned = None
 
     def fab(self, *words: str, codes: Sequence[int] = (0,)) -> Answer:

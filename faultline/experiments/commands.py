@@ -18,11 +18,14 @@ from faultline.experiments import report as pages
 from faultline.experiments.figures import Result, answer
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
-from faultline.experiments.running import answers, run, stored
+from faultline.experiments.others import mark_this_process
+from faultline.experiments.running import answers, as_dict, run, stored
+from faultline.experiments.theory import explanation
 from faultline.own_cluster import enter_place_of_hosts
 from provision.exit_codes import CommandError, UsageError
 from provision.result import Listener, reasons
 from provision.result import Result as Outcome
+from provision.system_programs import is_linux
 
 #: Current names of experiments, by their former ones.
 FORMER = {"thief": "duplicate-commits"}
@@ -35,7 +38,7 @@ class Questions(TypedDict):
 
 
 class Report(TypedDict):
-    """``results``: the fields of each Result (experiments/figures.py), and its "answer"."""
+    """``results``: each Result (experiments/figures.py), as `running.as_dict` has it."""
 
     page: str
     results: list[dict[str, Any]]
@@ -67,8 +70,12 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, A
         raise error
     _write_page(plan.folder)
     files = f"for a report: {plan.folder}/report.html, report.md, {selected.name}.png, .svg, .json"
-    lines = [results[0].question, answer(results[0]), files]
-    return Outcome(results[0].as_dict(), lines, "; ".join(results[0].wrong))
+    lines = [*_told(results[0]), files]
+    return Outcome(as_dict(results[0]), lines, "; ".join(results[0].wrong))
+
+
+def _told(result: Result) -> list[str]:
+    return [*filter(None, (result.question, answer(result), explanation(result)))]
 
 
 def _select(name: str) -> Experiment:
@@ -97,9 +104,9 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
     if failed:
         listener.warn("the same command tries these again")
     page = f"{plan.folder}/report.html"
-    lines = [f"{result.question}\n  {answer(result)}" for result in results]
+    lines = ["\n  ".join(_told(result)) for result in results]
     lines.append(f"the page: {page}; as Markdown: {plan.folder}/report.md")
-    facts = Report(page=page, results=[result.as_dict() for result in results])
+    facts = Report(page=page, results=[as_dict(result) for result in results])
     wrong = "; ".join(reason for result in results for reason in result.wrong)
     return Outcome(facts, lines, wrong, reasons(failed))
 
@@ -112,6 +119,8 @@ def _run(
     ``again`` repeats experiments that are complete.
     """
     folder, quick, number, start = astuple(plan)
+    if is_linux():
+        mark_this_process()
     enter_place_of_hosts()
     folder.mkdir(parents=True, exist_ok=True)
     results, failed = [], {}
@@ -122,6 +131,7 @@ def _run(
                 again
                 or not result
                 or not result.complete
+                or result.is_withheld
                 or not answers(result, item)
                 or (result.quick and not quick)
             ):

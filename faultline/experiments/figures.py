@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field, fields
-from math import comb, inf
-from typing import Any, Literal, NamedTuple, Self
+from dataclasses import dataclass, field, fields
+from math import ceil, comb, inf
+from typing import Any, Literal, NamedTuple, Self, TypedDict
 
 Yes = Literal["higher", "lower", "right"]
 #: Wanted confidence level of an interval. Fewer than six runs cannot reach it.
@@ -15,6 +15,16 @@ CONFIDENCE = 0.95
 UNKNOWN = "unknown"
 #: Ratios below this count as no difference; a clear one is enough from LEAST on.
 SAME, LEAST = 1.1, 1.05
+#: A run is disturbed if others take more than this share of the processors (docs/labs.md).
+BUSY = 0.1
+
+
+class Expected(TypedDict):
+    """Theory's bounds for an arm's "ratio" to its base or for its "figure", or only a direction."""
+
+    kind: Literal["ratio", "figure", "higher", "lower"]
+    low: float | None
+    high: float | None
 
 
 @dataclass
@@ -26,7 +36,10 @@ class Result:
     do not count; ``timelines``, the file name of the picture of each arm's last run.
     ``conditions`` has the text, the cluster and its limits; ``scale``, the factor by which the work
     was increased so that it lasted until the faults. ``file`` declares an experiment of the user's;
-    ``compared`` says that counts were compared with serial ones.
+    ``compared`` says that counts were compared with serial ones. ``others`` has, for each figure,
+    the share of the processors that others took, or None if that was not measured; ``repeated``
+    counts disturbed runs that were replaced. ``why`` is the theory, and ``expected`` what it
+    predicts, by arm.
     """
 
     name: str
@@ -48,6 +61,10 @@ class Result:
     scale: int = 1
     file: str = ""
     compared: bool = True
+    others: dict[str, list[float | None]] = field(default_factory=dict)
+    repeated: int = 0
+    why: str = ""
+    expected: dict[str, Expected] = field(default_factory=dict)
 
     @property
     def complete(self) -> bool:
@@ -57,8 +74,29 @@ class Result:
     def done(self) -> int:
         return sum(map(len, self.figures.values()))
 
-    def as_dict(self) -> dict[str, Any]:
-        return {**asdict(self), "answer": answer(self)}
+    @property
+    def shares(self) -> list[float]:
+        """All that was measured of ``others``."""
+        return [share for shares in self.others.values() for share in shares if share is not None]
+
+    @property
+    def disturbed(self) -> list[tuple[int, str]]:
+        """The round and the arm of each disturbed run."""
+        return [
+            (number, label)
+            for label, shares in self.others.items()
+            for number, share in enumerate(shares)
+            if (share or 0) > BUSY
+        ]
+
+    @property
+    def is_withheld(self) -> bool:
+        """True if disturbed runs forbid an answer. Counts are right or wrong on any machine."""
+        return self.yes != "right" and bool(self.disturbed)
+
+    def counts(self, label: str) -> bool:
+        """Return True if all results of an arm count."""
+        return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
 
     @classmethod
     def of(cls, stored: dict[str, Any]) -> Self:
@@ -102,21 +140,23 @@ class Comparison(NamedTuple):
 def compare(result: Result) -> list[Comparison]:
     """Compare each arm with its base, run by run, as a disturbance affects both.
 
-    Arms with a result that does not count are left out.
+    Arms with a result that does not count are left out, and all if the answer is withheld.
     """
+    if result.is_withheld:
+        return []
     found = []
-    wrong = {reason.partition(": ")[0] for reason in result.wrong}
     for label, base in result.base.items():
         pairs = list(zip(result.figures[label], result.figures[base], strict=False))
-        if label == base or not pairs or {label, base} & wrong:
+        if label == base or not pairs or not (result.counts(label) and result.counts(base)):
             continue
         ratios = [a / b if b else inf if a else 1.0 for a, b in pairs]
         ratio, limits = statistics.median(ratios), interval(ratios)
-        found.append(Comparison(label, base, ratio, limits, _found(result.yes, ratio, limits)))
+        found.append(Comparison(label, base, ratio, limits, differs(result.yes, ratio, limits)))
     return found
 
 
-def _found(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "not clear"]:
+def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "not clear"]:
+    """Return if a ratio is clearly "higher" or "lower" than 1, as ``yes`` asks."""
     low, high = limits.low, limits.high
     if yes == "lower":
         ratio, low, high = (1 / value if value else inf for value in (ratio, high, low))
@@ -140,6 +180,8 @@ def answer(result: Result) -> str:
         if values
     )
     parts.append(f"{result.unit[0].upper()}{result.unit[1:]}: {'; '.join(medians)}.")
+    if result.disturbed and not result.is_withheld:
+        parts.append(f"Do not compare these figures: {_busy(result)}.")
     if result.yes != "right" and result.compared:
         parts.append(f"Every word was compared with a serial count: {correctness(result)}.")
     return " ".join(filter(None, parts))
@@ -150,9 +192,13 @@ def conclusion(result: Result) -> str:
     if result.yes == "right":
         if not result.compared:
             return "No answer: no counts were compared."
-        unknown = [reason for reason in result.wrong if f": {UNKNOWN}: " in reason]
-        word = "No" if len(unknown) < len(result.wrong) else "No answer" if unknown else "Yes"
+        word = {"yes": "Yes", "no": "No", "not clear": "No answer"}[verdict_of_counts(result)]
         return f"{word}: {correctness(result)}."
+    if result.is_withheld:
+        return (
+            f"No answer: {_busy(result)}. Stop other programs or wait for them, then type the"
+            " command again: it measures these runs again. Do not compare the figures until then."
+        )
     comparisons = compare(result) if result.yes else []
     many = len(set(result.base.values())) > 1
     texts = []
@@ -166,11 +212,30 @@ def conclusion(result: Result) -> str:
     return " ".join(texts) or ("No answer." if result.yes else "")
 
 
+def verdict_of_counts(result: Result) -> Literal["yes", "no", "not clear"]:
+    """Return if all counts were right."""
+    if any(f": {UNKNOWN}: " not in reason for reason in result.wrong):
+        return "no"
+    return "yes" if result.compared and not result.wrong else "not clear"
+
+
+def _busy(result: Result) -> str:
+    return (
+        f"the machine was busy in {len(result.disturbed)} of {result.done} runs, in which others"
+        f" took up to {format_share(max(result.shares))} of the processors"
+        f" ({format_share(BUSY)} are allowed)"
+    )
+
+
+def manner(unit: str) -> str:
+    """Return the word after "times as"."""
+    return "long" if unit.startswith("seconds") else "high"
+
+
 def _ratio_text(item: Comparison, unit: str, *, with_base: bool) -> str:
     if item.ratio == inf:
         return f"{item.label}, not 0 like {item.base}"
-    manner = "long" if unit.startswith("seconds") else "high"
-    text = f"{item.label}, {format_ratio(item.ratio)} times as {manner}"
+    text = f"{item.label}, {format_ratio(item.ratio)} times as {manner(unit)}"
     if with_base:
         text += f" as {item.base}"
     if item.interval.level:
@@ -198,6 +263,11 @@ def correctness(result: Result) -> str:
 
 def format_ratio(value: float) -> str:
     return f"{value:.2f}" if value >= 0.1 or not value else f"{value:.1g}"
+
+
+def format_share(share: float) -> str:
+    """Format a share as percent, rounded up: one above BUSY must not look like it."""
+    return f"{ceil(round(100 * share, 1))} %"
 
 
 def format_number(value: float) -> str:

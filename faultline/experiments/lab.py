@@ -15,17 +15,14 @@ from pathlib import Path
 
 from faultline.control.cluster import Answer
 from faultline.control.runs.folder import RunFolders
-from faultline.experiments.bed import SLOW, Bed
+from faultline.experiments.bed import BEGIN_SECONDS, POLL_SECONDS, SLOW, Bed
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
+from faultline.experiments.theory import Expectations
 from provision.build.cache import DATA
 from provision.exit_codes import CommandError
 from provision.named_inventory import open_inventory
 
-#: Time limit for a job to begin, or to recount what Redis has lost, seconds.
-BEGIN_SECONDS = 30.0
-#: Seconds between two looks at a host's files.
-POLL_SECONDS = 0.02
 #: Largest factor by which the work is increased until faults meet it.
 MOST_SCALE = 8
 
@@ -39,7 +36,7 @@ class LabCluster(Bed):
 
     Of the latest measurement, ``wrong`` has the reasons why it does not count; ``effects``, what
     each fault met; ``timeline``, the PNG of a stream; ``compared`` says that its counts were
-    compared with serial ones.
+    compared with serial ones. ``why`` and ``expected`` are what `explain` was told.
     """
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
@@ -48,6 +45,8 @@ class LabCluster(Bed):
         self.effects: list[str] = []
         self.compared = False
         self.timeline = b""
+        self.why = ""
+        self.expected: Expectations = {}
         self._faults: list[Fault] = []
         self._jobs = 0
         self._printed: dict[str, bytes] = {}
@@ -59,6 +58,10 @@ class LabCluster(Bed):
         self._faults.clear()
         self.timeline = b""
         super().reset()
+
+    def explain(self, why: str, expected: Expectations | None = None) -> None:
+        """State the theory in two sentences, and what it expects of some arms (theory.py)."""
+        self.why, self.expected = why, expected or {}
 
     def missed(self, fault: str) -> None:
         """Note that a fault came too late. Raises FaultMissed if more work may help.
@@ -119,14 +122,22 @@ class LabCluster(Bed):
     # Jobs and streams, under faults.
 
     def job(
-        self, pattern: str, *options: str, faults: Sequence[str] = (), heal: str = ""
+        self,
+        pattern: str,
+        *options: str,
+        faults: Sequence[str] = (),
+        heal: str = "",
+        under_way: bool = False,
     ) -> Answer:
         """Count files, verify the counts, and return what `start-job --json` prints at the end.
 
-        ``faults`` run during the job, ``heal`` at its end.
+        ``faults`` run during the job, ``heal`` at its end. With ``under_way`` they wait for the
+        first counts: until then, workers may hold no split, and Redis has nothing to lose.
         """
         name = self.new_name()
         self.fab("start-job", "--input", pattern, "--name", name, *options, "--no-wait")
+        if under_way:
+            self.await_counts(name)
         for fault in faults:
             self.inject(fault)
         answer = self.fab("start-job", "--name", name, "--top", "0")
@@ -139,9 +150,10 @@ class LabCluster(Bed):
 
     def end(self, name: str) -> None:
         """Verify a job or stream that has ended, delete it, and check its faults."""
-        self.verify(name)
-        self.fab("delete-job", "--job", name)
-        self.check_faults(name)
+        with self.meter.paused():
+            self.verify(name)
+            self.fab("delete-job", "--job", name)
+            self.check_faults(name)
 
     def seconds(
         self, pattern: str, *options: str, faults: Sequence[str] = (), heal: str = ""
@@ -164,10 +176,11 @@ class LabCluster(Bed):
             running = background.submit(self.fab, *words, codes=codes)
             self.inject_during(name, faults)
             answer = running.result()
-        from faultline.control.timeline import png, reading  # noqa: PLC0415 - they take long to import
+        with self.meter.paused():
+            from faultline.control.timeline import png, reading  # noqa: PLC0415 - slow to import
 
-        runs = RunFolders(Path(answer["run"]).parent)
-        self.timeline = png.draw(reading.read(runs.find(answer["run"])))
+            runs = RunFolders(Path(answer["run"]).parent)
+            self.timeline = png.draw(reading.read(runs.find(answer["run"])))
         self.end(name)
         return answer
 
@@ -207,6 +220,7 @@ class LabCluster(Bed):
     def verify(self, name: str) -> None:
         """Compare every count with a serial one, and note in ``wrong`` if some differ."""
         self.compared = True
-        answer = self.fab("verify", "--job", name, codes=(0, 1, 2))
+        with self.meter.paused():
+            answer = self.fab("verify", "--job", name, codes=(0, 1, 2))
         if answer.get("verdict") != "valid":
             self.wrong.append(f"{answer.get('verdict')}: {answer.get('reason') or answer}")

@@ -12,7 +12,15 @@ from pathlib import Path
 from textwrap import fill
 
 from faultline.experiments import plots
-from faultline.experiments.figures import Result, answer, compare, format_number, format_ratio
+from faultline.experiments.figures import (
+    Result,
+    answer,
+    compare,
+    format_number,
+    format_ratio,
+    format_share,
+)
+from faultline.experiments.theory import explanation
 from provision.output import with_program_name
 
 PAGE = """<!DOCTYPE html>
@@ -47,6 +55,8 @@ def markdown(results: Sequence[Result]) -> Iterator[str]:
         yield f"## {lab}\n"
         for result in of_lab:
             yield f"### {result.question}\n\n{fill(answer(result), WIDTH)}\n"
+            if why := explanation(result):
+                yield f"{fill(why, WIDTH)}\n"
             yield f"![{result.name}]({result.name}.png)\n"
             header, *rows = table(result)
             yield f"| {' | '.join(header)} |\n|{' --- |' * len(header)}"
@@ -64,6 +74,8 @@ def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
         for result in of_lab:
             yield f'<h3 id="{escape(result.name)}">{escape(result.question)}</h3>'
             yield f"<p>{escape(answer(result))}</p>"
+            if why := explanation(result):
+                yield f"<p>{escape(why)}</p>"
             yield _image(folder / f"{result.name}.svg", result.name)
             header, *rows = table(result)
             yield f"<table><tr><th>{'<th>'.join(map(escape, header))}</tr>"
@@ -84,12 +96,12 @@ def _image(path: Path, text: str) -> str:
 def table(result: Result) -> list[list[str]]:
     """Return a table of the result, the header first; columns that would be empty are left out."""
     ratios = {item.label: item for item in compare(result)}
-    rows = [
-        ["", result.unit, "runs", "ratio", "compared with", "met by the faults of the last run"]
-    ]
+    rows = [["", result.unit, "runs", "ratio", "compared with", "others took"]]
+    rows[0].append("met by the faults of the last run")
     for label, values in result.figures.items():
         item = ratios.get(label)
         met = result.effects.get(label) or [[]]
+        shares = result.others.get(label, [])
         rows.append(
             [
                 label,
@@ -97,6 +109,7 @@ def table(result: Result) -> list[list[str]]:
                 ", ".join(map(format_number, values)) if len(values) > 1 else "",
                 format_ratio(item.ratio) if item else "",
                 item.base if item else "",
+                ", ".join("?" if share is None else format_share(share) for share in shares),
                 "; ".join(met[-1]),
             ]
         )
@@ -111,10 +124,18 @@ def method(result: Result) -> str:
         *result.conditions,
         f"Each arm ran {times}, in random order (seed {result.seed})",
         "Ratios compare figures of the same round",
+        _others(result),
         *(["Every word was compared with a serial count"] if result.compared else []),
         f"Measured on {result.machine}",
     ]
     return f"Method: {'. '.join(sentences)}."
+
+
+def _others(result: Result) -> str:
+    if not result.shares:
+        return "Others' use of the processors was not measured"
+    repeats = f"; repeats of disturbed runs: {result.repeated}" if result.repeated else ""
+    return f"Others took up to {format_share(max(result.shares))} of the processors{repeats}"
 
 
 def _timelines(result: Result) -> list[tuple[str, str]]:

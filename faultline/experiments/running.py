@@ -1,6 +1,7 @@
 """Run an experiment: its arms in turn, in a different order each round.
 
-Each measurement is saved at once, so that an interrupted experiment can continue.
+Each measurement is saved at once, so that an interrupted experiment can continue. Runs that
+others disturbed are repeated at the end, when a burst has had time to pass.
 """
 
 from __future__ import annotations
@@ -10,20 +11,33 @@ import os
 import platform
 import random
 import re
+import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import asdict
 from datetime import date
 from pathlib import Path
+from typing import Any
 
 import psutil
 
 from faultline.control import user_file
 from faultline.control.formats import format_duration, format_size
-from faultline.experiments.figures import Result
+from faultline.experiments.figures import BUSY, Result, answer, format_share
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.model import Experiment, Measure, groups
+from faultline.experiments.others import Meter
+from faultline.experiments.theory import agrees, explanation
 from provision.exit_codes import UsageError
+
+#: One command repeats a disturbed run at most so often.
+REPEATS = 2
+#: The wait for a quiet machine before that: at most this part of the time that the runs took, and
+#: at most so many seconds.
+PATIENCE, PATIENCE_SECONDS = 0.25, 60.0
+#: The machine is quiet again if it was for so many seconds.
+QUIET_SECONDS = 1.0
 
 
 def stored(folder: Path, name: str) -> Result | None:
@@ -54,7 +68,7 @@ def run(
     result = stored(folder, experiment.name)
     if (
         not result
-        or result.complete
+        or (result.complete and not _is_worth_repeating(result))
         or not answers(result, experiment)
         or (result.quick, result.seed, result.runs) != (lab.quick, seed, runs)
     ):
@@ -62,14 +76,19 @@ def run(
     while True:
         lab.scale = result.scale
         lab.conditions.clear()
+        lab.explain("")
         compared = groups(experiment.arms(lab))
         arms = {label: measure for group in compared for label, measure in group.items()}
         if len(arms) < 2:
             raise UsageError(f"{experiment.name}: it has {len(arms)} arms; two can be compared")
         result.base = {label: next(iter(group)) for group in compared for label in group}
         result.figures = {label: result.figures.get(label, []) for label in arms}
+        result.others = {
+            label: result.others.get(label) or [None] * len(values)
+            for label, values in result.figures.items()
+        }
         try:
-            _measure(result, arms, lab, folder, show)
+            _measure_until_quiet(result, arms, lab, folder, show)
         except FaultMissed as missed:
             show(f"{experiment.name}: {missed}; again with more work")
             scale = 2 * result.scale
@@ -87,6 +106,42 @@ def _new(experiment: Experiment, quick: bool, seed: int, runs: int) -> Result:
     )  # fmt: skip
 
 
+def _measure_until_quiet(
+    result: Result,
+    arms: Mapping[str, Measure],
+    lab: LabCluster,
+    folder: Path,
+    show: Callable[[str], None],
+) -> None:
+    """Measure, and repeat disturbed runs if the machine becomes quiet. Raises CommandError."""
+    began = time.monotonic()
+    _measure(result, arms, lab, folder, show)
+    patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
+    if len(result.disturbed) == result.done:  # that was no burst
+        patience = 0
+    for _ in range(REPEATS):
+        if not _is_worth_repeating(result):
+            return
+        show(f"{result.name}: others disturbed a run; waiting for a quiet machine")
+        if not _becomes_quiet(lab.meter, patience):
+            return
+        _measure(result, arms, lab, folder, show)
+
+
+def _is_worth_repeating(result: Result) -> bool:
+    """A run whose counts were wrong is never replaced."""
+    return result.is_withheld and not result.wrong
+
+
+def _becomes_quiet(meter: Meter, seconds: float) -> bool:
+    until = time.monotonic() + seconds
+    while True:
+        with meter.measuring():
+            time.sleep(QUIET_SECONDS)
+        if meter.share <= BUSY or time.monotonic() > until:
+            return meter.share <= BUSY
+
+
 def _measure(
     result: Result,
     arms: Mapping[str, Measure],
@@ -94,26 +149,32 @@ def _measure(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Add the missing figures. Raises CommandError."""
-    before, began, total = result.done, time.monotonic(), result.runs * len(arms)
+    """Add the missing figures; if none is missing, replace the disturbed. Raises CommandError."""
+    began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [
         (number, label)
         for number in range(result.runs)
         for label in _round_order(arms, result.seed, number)
+        if number >= len(result.figures[label]) or (number, label) in again
     ]
-    for number, label in order:
-        if number < len(result.figures[label]):
-            continue
-        text = f"{result.name}: run {number + 1} of {result.runs}: {label}"
-        if done := result.done - before:
+    for done, (number, label) in enumerate(order):
+        text = f"{result.name}: run {number + 1} of {result.runs}{' again' * bool(again)}: {label}"
+        if done:
             seconds_each = (time.monotonic() - began) / done
-            text += f", about {format_duration(seconds_each * (total - result.done))} left"
+            text += f", about {format_duration(seconds_each * (len(order) - done))} left"
+            if lab.meter.share > BUSY:
+                text += f"; others took {format_share(lab.meter.share)} of the processors"
         show(text)
         lab.effects.clear()
         lab.compared = False
-        result.figures[label].append(float(arms[label]()))
+        with lab.meter.measuring():
+            figure = float(arms[label]())
+        place = slice(number, number + 1)
+        result.figures[label][place] = [figure]
+        result.others[label][place] = [lab.meter.share]
+        result.effects.setdefault(label, [])[place] = [[*lab.effects]]
+        result.repeated += bool(again)
         result.compared |= lab.compared
-        result.effects.setdefault(label, []).append([*lab.effects])
         result.conditions += (text for text in lab.conditions if text not in result.conditions)
         if lab.wrong:
             result.wrong.append(f"{label}: {'; '.join(lab.wrong)}")
@@ -123,7 +184,20 @@ def _measure(
             (folder / picture).write_bytes(lab.timeline)
             result.timelines[label] = picture
             lab.timeline = b""
+        if result.complete:
+            _add_theory(result, lab)
         save(folder, result)
+
+
+def _add_theory(result: Result, lab: LabCluster) -> None:
+    """Raises UsageError if theory expects something of an arm that is missing."""
+    medians = {label: statistics.median(values) for label, values in result.figures.items()}
+    expected = lab.expected(medians) if callable(lab.expected) else lab.expected
+    if unknown := expected.keys() - medians.keys():
+        raise UsageError(
+            f"{result.name}: explain names {min(unknown)!r}; the arms are {', '.join(medians)}"
+        )
+    result.why, result.expected = lab.why, dict(expected)
 
 
 def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
@@ -137,8 +211,19 @@ def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
     return [*labels[start:], *labels[:start]][:: rng.choice((1, -1))]
 
 
+def as_dict(result: Result) -> dict[str, Any]:
+    """Return a result's fields, and what follows from them."""
+    return {
+        **asdict(result),
+        "answer": answer(result),
+        "explanation": explanation(result),
+        "agrees": agrees(result),
+        "disturbed": len(result.disturbed),
+    }
+
+
 def save(folder: Path, result: Result) -> None:
-    text = json.dumps(result.as_dict(), indent=1) + "\n"
+    text = json.dumps(as_dict(result), indent=1) + "\n"
     user_file.write(folder / f"{result.name}.json", text.encode())
 
 

@@ -17,6 +17,7 @@ from faultline.experiments.own import load
 from faultline.experiments.running import run
 from provision.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
+from tests.experiments.scripted_meter import ScriptedMeter
 from tests.netns import CHECKOUT, poll
 
 pytestmark = pytest.mark.needs("chromium", "chromium-driver")
@@ -73,6 +74,7 @@ def test_a_fault_that_comes_too_late_gets_more_work(tmp_path: Path) -> None:
     file.write_text(OWN)
     own = load(str(file))
     with LabCluster(tmp_path, "unused", quick=True) as lab:
+        lab.meter = ScriptedMeter()
         found = run(own, lab, tmp_path, 2, 1, lambda _: None)
     assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
     assert conclusion(found).startswith("Yes: late, 2.00 times")
@@ -120,7 +122,7 @@ def test_an_experiment_is_interrupted_and_goes_on(
     # Expect what was measured to be kept, and every count to be right
     answered = json.loads(subprocess.check_output(given, cwd=CHECKOUT))
     label = next(label for label, values in before.items() if values)
-    assert answered["figures"][label] == before[label]
+    assert answered["figures"][label] == before[label] or answered["repeated"]  # if disturbed
     assert all(len(values) == 1 for values in answered["figures"].values())
     assert answered["wrong"] == []
     # ... and a page with a picture and a row for each, that asks the network for nothing
@@ -129,6 +131,9 @@ def test_an_experiment_is_interrupted_and_goes_on(
     assert len(browser.find_elements("css selector", "td:first-child")) == len(answered["figures"])
     text = browser.find_element("tag name", "body").text
     assert "fab experiment workers --quick --runs 1 --seed" in text
+    assert "Theory expects: 2 workers, at most" in answered["explanation"]
+    assert answered["explanation"] in text
+    assert "Others took up to" in text
     asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
     assert browser.execute_script(asked) == []
     assert browser.get_log("browser") == []

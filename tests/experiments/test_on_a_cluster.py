@@ -23,6 +23,7 @@ from faultline.experiments.lab import FaultMissed, LabCluster
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.machine import require_root
 from tests.netns import TestCluster, poll, unique_name, write_inventory
+from wc.core.worker_files import live_workers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("chromium", "chromium-driver")]
 HOSTS = ("h1", "h2", "h3")
@@ -75,7 +76,8 @@ def test_a_cut_is_seen_and_healed(
         browser.get(page)
         poll(lambda: "fab provision" in text("help"))
         address = browser.current_url
-        provisioned(lab)
+        made = provisioned(lab)
+        assert all(live_workers(made.folder(host) / "jobs") for host in HOSTS)  # none still starts
         poll(lambda: "all replicas hold the same" in text("state"))
         # If a job is started
         browser.find_element(By.NAME, "input").send_keys(lab.text(0.1))

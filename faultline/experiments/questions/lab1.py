@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import os
 from functools import partial
+from math import ceil
 
+from faultline.control.jobs.specifying import SPLITS_PER_WORKER
+from faultline.experiments.bed import WORKERS
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import LOWER, about, ratio
 
 
 @experiment("Lab 1", yes="lower")
 def cluster(lab: LabCluster) -> Arms:
     """Are two processes faster than a serial count, and is the cluster?"""
     text = lab.text(lab.pick(50, 300))
+    lab.explain(
+        "Two processes at best halve the time, if each has a core. The cluster counts in C "
+        "where it can, but pays for starting a job, for queues and for three replicas; theory "
+        "does not say which weighs more.",
+        {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
+    )
 
     def count() -> float:
         lab.cluster()
@@ -39,6 +50,12 @@ def commits(lab: LabCluster) -> Arms:
         "ZINCRBY in one step": "fcall",
         "a delta a split": "delta",
     }
+    lab.explain(
+        "A worker that sends each word by itself waits for Redis once a word. The other ways "
+        "count a split in memory, send each distinct word once, and wait only a few times a "
+        "split.",
+        dict.fromkeys(list(names)[1:], LOWER),
+    )
     return {label: partial(count, commit) for label, commit in names.items()}
 
 
@@ -57,22 +74,40 @@ def file_sizes(lab: LabCluster) -> Arms:
     if not lab.quick:
         sizes |= {"1 GB": 1000, "100 MB": 100, "1 MB": 1, "10 kB": 0.01}
         sizes = dict(sorted(sizes.items(), key=lambda size: -size[1]))
+    lab.explain(
+        "Starting a job, and listing and opening a file, cost the same whatever the size. Small"
+        " files spread these costs over fewer bytes, also because a job here has at most "
+        f"{max_files:,g} files.",
+        {label: LOWER for label, size in sizes.items() if size <= sizes["1 kB"]},
+    )
     return {label: partial(rate, size) for label, size in sizes.items()}
 
 
 @experiment("Lab 1")
 def skew(lab: LabCluster) -> Arms:
     """Does a job take longer if one file is ten times larger than the other hundred?"""
-    # Hardly: it is as much work as ten others, and each of six workers has time for eighteen.
     size = lab.pick(100, 200)
-    skewed = lab.text(size, (1,) * 100 + (10,))
+    sizes = (1,) * 100 + (10,)
+    skewed, total, cut = lab.text(size, sizes), sum(sizes), WORKERS * SPLITS_PER_WORKER
+    # Equal files do not divide evenly among the workers either.
+    least = total / WORKERS / ceil(total / WORKERS)
+    lab.explain(
+        "Workers take splits from shared queues, so only the last split can leave some idle: if"
+        f" the largest is a fraction f of the text, {WORKERS} workers need at most"
+        f" (1 + {WORKERS - 1}f) times as long as with an even division (Graham's bound). Here f is"
+        f" 1/{cut} if the large file is cut, and {max(sizes)}/{total} if not.",
+        {
+            "one ten times larger": ratio(least, 1 + (WORKERS - 1) / cut),
+            "the same, no file cut": ratio(least, 1 + (WORKERS - 1) * max(sizes) / total),
+        },
+    )
 
     def count(pattern: str, *options: str) -> float:
         lab.cluster(slow=True)
         return lab.seconds(pattern, *options)
 
     return {
-        "110 equal files": partial(count, lab.text(size, (1,) * 110)),
+        "110 equal files": partial(count, lab.text(size, (1,) * total)),
         "one ten times larger": partial(count, skewed),
         "the same, no file cut": partial(count, skewed, "--split-size", "1GB"),
     }
@@ -81,8 +116,6 @@ def skew(lab: LabCluster) -> Arms:
 @experiment("Lab 1")
 def half_speed(lab: LabCluster) -> Arms:
     """Does a job take longer if one worker runs at half the speed of the others?"""
-    # Hardly: workers take splits from queues, so five of six do what the slow one leaves, and its
-    # last split is small.
     text = lab.long_text()
 
     def count(percent: int) -> float:
@@ -90,4 +123,16 @@ def half_speed(lab: LabCluster) -> Arms:
         with lab.straggler(percent):
             return lab.seconds(text)
 
-    return {f"one at {percent} %": partial(count, percent) for percent in (100, 50, 20)}
+    speeds = {f"one at {percent} %": percent for percent in (100, 50, 20)}
+    lab.explain(
+        "Workers take small splits from shared queues, so the others do what a slow one leaves."
+        f" With one of {WORKERS} at a fraction f of its speed, a job takes {WORKERS} / "
+        f"({WORKERS - 1} + f) times as long, if nobody has to wait for that worker's last "
+        "splits.",
+        {
+            label: about(WORKERS / (WORKERS - 1 + percent / 100))
+            for label, percent in speeds.items()
+            if percent < 100
+        },
+    )
+    return {label: partial(count, percent) for label, percent in speeds.items()}

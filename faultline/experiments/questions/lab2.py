@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from functools import partial
 
+from faultline.experiments.bed import WORKERS
+from faultline.experiments.figures import Expected
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import about, figure
 from faultline.faults.kinds.crash import REACHED
 
 #: Time limit for a resumed worker to commit the split that it had, seconds.
@@ -17,6 +21,11 @@ LATE_SECONDS = 20.0
 def crashes(lab: LabCluster) -> Arms:
     """Are the counts right wherever a worker crashes?"""
     text = lab.text(lab.pick(20, 100), (1,) * 64)
+    lab.explain(
+        "A split stays in the queue until it is committed, so another worker counts what a dead"
+        " one held. A replica adds a split's counts and records the split in one step, so it "
+        "ignores a second commit."
+    )
 
     def count(point: str) -> float:
         lab.cluster()
@@ -41,27 +50,56 @@ def leases(lab: LabCluster) -> Arms:
     def count(lease: float, *faults: str) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": lease})
         # Speculative copies would replace the dead workers' splits before their leases end.
-        return lab.seconds(text, "--no-speculation", faults=faults)
+        return float(lab.job(text, "--no-speculation", faults=faults, under_way=True)["seconds"])
 
     seconds = lab.choose((1, 10), (1, 3, 10, 60))
     kill = "kill-worker --host h1 --all"
-    arms = [
-        {f"{lease:g} s, two killed": partial(count, lease, kill) for lease in seconds},
-        {f"{lease:g} s": partial(count, lease) for lease in seconds},
+    killed = {f"{lease:g} s, two killed": lease for lease in seconds}
+    unharmed = {} if lab.quick else {f"{lease:g} s": lease for lease in seconds}
+
+    def expected(medians: Mapping[str, float]) -> dict[str, Expected]:
+        (first, shortest), *longer = killed.items()
+        base = medians[first]
+        bounds = {label: figure(max(base, s), base + s - shortest) for label, s in longer}
+        return bounds | dict.fromkeys(list(unharmed)[1:], about(1))
+
+    lab.explain(
+        "A dead worker's splits wait until its lease ends, while the others go on with the "
+        "rest. So a job with dead workers lasts at least one lease, and a longer lease adds at "
+        "most the difference; if none dies, the lease does not matter.",
+        expected,
+    )
+    return [
+        {label: partial(count, lease, kill) for label, lease in killed.items()},
+        {label: partial(count, lease) for label, lease in unharmed.items()},
     ]
-    return arms[:1] if lab.quick else arms
 
 
 @experiment("Lab 2", yes="lower")
 def speculation(lab: LabCluster) -> Arms:
     """Do speculative copies help if a worker stands still for less time than its lease?"""
     text = lab.long_text()
-    pause = "pause-worker --host h1 --worker 0 --for 20"
+    seconds = 20
+    pause = f"pause-worker --host h1 --worker 0 --for {seconds}"
+
+    def expected(medians: Mapping[str, float]) -> dict[str, Expected]:
+        base = medians["no straggler"]
+        return {
+            "without such copies": figure(seconds, None),
+            "with copies of its splits": figure(base, base * WORKERS / (WORKERS - 1)),
+        }
+
+    lab.explain(
+        f"Without copies, the job waits the {seconds} s for which the straggler keeps its "
+        "splits. With them, idle workers count these splits too, and the job only lacks one of "
+        f"its {WORKERS} workers.",
+        expected,
+    )
 
     def count(*options: str, faults: tuple[str, ...] = (pause,)) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": 60})
         heal = "resume-worker" if faults else ""
-        return lab.seconds(text, *options, faults=faults, heal=heal)
+        return float(lab.job(text, *options, faults=faults, heal=heal, under_way=True)["seconds"])
 
     return [
         {
@@ -76,6 +114,10 @@ def speculation(lab: LabCluster) -> Arms:
 def duplicate_commits(lab: LabCluster) -> Arms:
     """Is a file counted once if a slow worker and the one that took it over both commit it?"""
     text = lab.long_text()
+    lab.explain(
+        "Both workers commit the split under the same name, its host and number. A replica "
+        "records that name in the step that adds the counts, so the second commit adds nothing."
+    )
 
     def count(*faults: str) -> float:
         lab.cluster(slow=True)

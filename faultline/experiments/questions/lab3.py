@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
+from faultline.experiments.bed import LEASE_SECONDS
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import HIGHER, LOWER, about, figure
+from wc.backends.redis.work_queue import STRAGGLER_SECONDS
+from wc.driver.worker_scale import BUSY_SECONDS
 
 #: Files a second, a fraction of what a small machine keeps up with.
 RATE = 100
@@ -26,6 +30,11 @@ def rates(lab: LabCluster) -> Arms:
         return latency(lab, rate)
 
     files_per_second = lab.choose((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
+    lab.explain(
+        "A file waits for a free worker, and that wait grows as the rate nears what the workers"
+        " can count. Beyond that rate a backlog grows for as long as the stream lasts.",
+        {f"{max(files_per_second):,} files/s": HIGHER},
+    )
     return {f"{rate:,} files/s": partial(run, rate) for rate in files_per_second}
 
 
@@ -47,6 +56,13 @@ def failed_workers(lab: LabCluster) -> Arms:
         lab.fab("crash-worker", "--off", "--all")
         return float(latency["max_ms"])
 
+    wait = min(STRAGGLER_SECONDS, LEASE_SECONDS)
+    lab.explain(
+        "A dead worker's file waits until an idle worker counts a copy, after "
+        f"{STRAGGLER_SECONDS:g} s, or until its lease of {LEASE_SECONDS} s ends. The slowest "
+        "file needs at least the shorter of these, however few workers die.",
+        dict.fromkeys(("one dies", "all die"), figure(1000 * wait, None)),
+    )
     return {
         "none dies": longest,
         "one dies": partial(longest, "--host h1 --worker 0"),
@@ -57,8 +73,12 @@ def failed_workers(lab: LabCluster) -> Arms:
 @experiment("Lab 3", LATENCY)
 def slow_workers(lab: LabCluster) -> Arms:
     """Do stragglers increase the latency?"""
-    # One that stands still keeps a single file, until others take it over. A slow one delays all
-    # that it takes.
+    lab.explain(
+        "A slow worker goes on taking files, and delays each of them. One that stands still "
+        "delays only the few that it holds, which are less than the 1 % that this figure leaves"
+        " out.",
+        {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
+    )
     return {
         "none": partial(latency_during, lab),
         "one at 5 % of a core": partial(
@@ -77,6 +97,13 @@ def backpressure(lab: LabCluster) -> Arms:
         return latency(lab, rate, "--policy", policy, "--in-flight", "200")
 
     flood = lab.pick(4000, 4000)
+    lab.explain(
+        "Files that come faster than workers count them wait ever longer, unless they are "
+        "dropped: then the rest finds a short queue. Scaling adds one worker to a host after "
+        f"{BUSY_SECONDS} busy seconds, which is too late for the files that have waited until "
+        "then.",
+        {"shed": LOWER},
+    )
     return [
         {policy: partial(run, flood, policy) for policy in ("block", "shed", "scale")},
         {"no flood": partial(run, 20, "block")},

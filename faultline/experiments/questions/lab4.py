@@ -9,6 +9,7 @@ from typing import Any
 from faultline.control.formats import plural
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import HIGHER, ratio
 from provision.named_inventory import open_inventory
 
 #: One Redis, which saves a checkpoint every two seconds.
@@ -35,6 +36,11 @@ def redis_crash(lab: LabCluster) -> Arms:
     """Does a job come to its end if the only Redis crashes, also while files are still added?"""
     text = lab.long_text()
     many = lab.text(lab.pick(20, 40), (1,) * int(lab.pick(20_000, 40_000)))
+    lab.explain(
+        "Redis returns with its last checkpoint, in which queue and counts are of the same "
+        "moment. The driver has the list of all files on disk, and queues again each split that"
+        " is neither counted nor queued there."
+    )
 
     def count(pattern: str, *faults: str) -> float:
         lab.cluster(slow=True, redis=FREQUENT_CHECKPOINTS)
@@ -53,6 +59,11 @@ def redis_crash(lab: LabCluster) -> Arms:
 def before_reading(lab: LabCluster) -> Arms:
     """Is the result complete if Redis crashes after the last count, before the result is read?"""
     text = lab.text(lab.pick(20, 100))
+    lab.explain(
+        "A crash loses the counts since the last checkpoint, and with them the record that "
+        "their splits are counted. The driver also watches jobs that have ended, and has these "
+        "splits counted again."
+    )
 
     def read(*faults: str) -> float:
         lab.cluster(redis=FREQUENT_CHECKPOINTS)
@@ -86,7 +97,14 @@ def checkpoints(lab: LabCluster) -> Arms:
         arms[f"every {seconds:g} s"] = partial(
             count, durability="checkpoint", checkpoint_seconds=int(seconds)
         )
-    return arms | {"a log of each write": partial(count, durability="aof")}
+    arms["a log of each write"] = partial(count, durability="aof")
+    lab.explain(
+        "A forked process writes a checkpoint while Redis goes on, so a job pays only for the "
+        "fork and that process' share of the cores, and nothing if the job ends first. A log "
+        "adds a write to each commit, but nobody waits for the disk.",
+        dict.fromkeys(list(arms)[1:], ratio(1, None)),
+    )
+    return arms
 
 
 @experiment("Lab 4", yes="right")
@@ -95,6 +113,11 @@ def kills(lab: LabCluster) -> Arms:
     texts = {"small files": lab.long_text()}
     if not lab.quick:
         texts["large files"] = lab.text(500, (1,) * 300)
+    lab.explain(
+        "A kill takes queue and counts back to the last checkpoint together, and the lost "
+        "splits are counted again. So the job advances whenever a checkpoint is completed "
+        "between two kills."
+    )
 
     def count(pattern: str, *faults: str) -> float:
         lab.cluster(slow=True, redis=FREQUENT_CHECKPOINTS)
@@ -124,6 +147,13 @@ def synchronous(lab: LabCluster) -> Arms:
         return lab.seconds(pattern)
 
     servers = {"one server": {"replication": "single"}, f"three ({three['replication']})": three}
+    _, of_three = servers
+    lab.explain(
+        "Three servers on this machine's cores store each commit, and its worker waits until "
+        "two have it. The same text in small files needs more commits, and so more of these "
+        "waits.",
+        {f"large files, {of_three}": ratio(1, None), f"small files, {of_three}": HIGHER},
+    )
     return [
         {f"{name}, {label}": partial(count, text, redis) for label, redis in servers.items()}
         for name, text in texts.items()
@@ -135,6 +165,11 @@ def servers_killed(lab: LabCluster) -> Arms:
     """Does a job end if one of three such servers is killed, or two, or a random one every few
     seconds?"""
     text = lab.long_text()
+    lab.explain(
+        "Two of three servers are a majority, which can choose a new primary; without one, "
+        "commits wait until a killed server is back. Splits whose commits are lost meanwhile "
+        "are counted again."
+    )
 
     def count(*faults: str) -> float:
         lab.cluster(slow=True, redis=majority())

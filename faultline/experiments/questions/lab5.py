@@ -8,9 +8,11 @@ from itertools import count as numbers
 from typing import Any
 
 from faultline.control.formats import format_size, plural
+from faultline.experiments.bed import HOSTS
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import LOWER, ratio
 from wc.counts import delta
 from wc.crdt.model import Dot, PNCounter
 from wc.transfer.records import Dots, read
@@ -51,6 +53,12 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
 def replicas(lab: LabCluster) -> Arms:
     """Does a job take longer with three replicas while nothing breaks?"""
     text = lab.text(lab.pick(100, 400), (1,) * 64)
+    lab.explain(
+        f"Workers count each split once, but send its counts to {HOSTS} replicas, which share "
+        f"this machine's cores. So the work of storing is done {HOSTS} times, and that of "
+        "counting stays the same.",
+        {"three replicas": ratio(1, HOSTS)},
+    )
 
     def count(mode: str) -> float:
         lab.cluster(redis={"replication": mode})
@@ -63,10 +71,15 @@ def replicas(lab: LabCluster) -> Arms:
 def rollback(lab: LabCluster) -> Arms:
     """Must less work be done again after a crash, if there are three replicas?"""
     text = lab.long_text()
+    lab.explain(
+        "The only Redis loses all that was counted before it is emptied. One of three gets that"
+        " back from the others, and only splits that had reached neither are counted again.",
+        {"one of three emptied": LOWER},
+    )
 
     def recounted(mode: str) -> float:
         lab.cluster(slow=True, redis={"replication": mode, "durability": "none"})
-        answer = lab.job(text, faults=["wipe-redis --host h1 --yes"])
+        answer = lab.job(text, faults=["wipe-redis --host h1 --yes"], under_way=True)
         return float(answer["losses"]["recounted"])
 
     return {
@@ -104,6 +117,12 @@ def repair(lab: LabCluster) -> Arms:
         lab.verify(name)
         return float(answer["seconds"])
 
+    lab.explain(
+        "Read repair compares which splits the replicas have, and copies only the missing ones."
+        " Its time is a fixed part plus a part for each of these, so it grows at most in "
+        "proportion to the text.",
+        {f"{size:g} MB of text": ratio(1, size / sizes[0]) for size in sizes[1:]},
+    )
     return {f"{size:g} MB of text": partial(copy, size) for size in sizes}
 
 
@@ -111,6 +130,11 @@ def repair(lab: LabCluster) -> Arms:
 def partitions(lab: LabCluster) -> Arms:
     """Are the counts right if the network is cut and healed again and again?"""
     text = lab.long_text()
+    lab.explain(
+        "During a cut, workers commit to the replicas that they reach, and afterwards repair "
+        "copies what each lacks. A replica adds a split only once, even if both sides have "
+        "counted it."
+    )
 
     def count(times: float) -> float:
         # Few workers, so that the job lasts longer than three cuts.
@@ -127,6 +151,11 @@ def partitions(lab: LabCluster) -> Arms:
 def merges(lab: LabCluster) -> Arms:
     """Are the counts right however often, and in whatever order, the sides of a cut are merged?"""
     text = lab.text(lab.pick(100, 200), (1,) * 64)
+    lab.explain(
+        "A replica's state is a set of splits with their counts, and a merge is the union of "
+        "two sets. A union is commutative, associative and idempotent, so neither order nor "
+        "repetition changes the result."
+    )
 
     @lru_cache(1)
     def diverged_states(_: int) -> list[PNCounter]:
@@ -158,6 +187,11 @@ def merges(lab: LabCluster) -> Arms:
 def sides(lab: LabCluster) -> Arms:
     """Does a job end with the right counts while one of three hosts is cut off?"""
     text = lab.long_text()
+    lab.explain(
+        "A commit needs only one replica, so both sides go on, and each adopts the other's "
+        "splits if the cut lasts. A split has the same name and counts wherever it is counted, "
+        "so the healing adds none twice."
+    )
 
     def count(*faults: str) -> float:
         lab.cluster(slow=True)

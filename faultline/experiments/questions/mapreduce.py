@@ -8,6 +8,7 @@ from functools import partial
 
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
+from faultline.experiments.theory import HIGHER, LOWER, figure, ratio
 from provision.build.cache import DATA
 
 APP = DATA / "apps/wordcount.py"
@@ -32,6 +33,12 @@ def words(lab: LabCluster, text: str, *options: str, faults: tuple[str, ...] = (
 def retries(lab: LabCluster) -> Arms:
     """Does a job take longer if workers die, and their tasks are done again?"""
     text = lab.text(lab.pick(10, 40), (1,) * 32)
+    lab.explain(
+        "A dead worker's task is done again, after its lease or as a backup task, while "
+        "finished tasks keep their files. Other workers can make up for one meanwhile, but if "
+        "all die, nothing runs until they have started again.",
+        {"one is killed": ratio(1, None), "all are killed": HIGHER},
+    )
 
     def count(*faults: str) -> float:
         lab.cluster()
@@ -48,7 +55,14 @@ def retries(lab: LabCluster) -> Arms:
 def backup_tasks(lab: LabCluster) -> Arms:
     """Do backup tasks save time if a worker stands still for less time than its lease?"""
     text = lab.text(lab.pick(10, 40), (1,) * 32)
-    pause = "pause-worker --host h1 --worker 0 --for 30"
+    seconds = 30
+    pause = f"pause-worker --host h1 --worker 0 --for {seconds}"
+    lab.explain(
+        "No reduce task begins before the last map task has ended, so the job waits the "
+        f"{seconds} s for which the straggler keeps its task. With backup tasks an idle worker "
+        "runs that task too, and the first result counts.",
+        {"one, without": figure(seconds, None), "one, with backup tasks": LOWER},
+    )
 
     def count(*options: str, faults: tuple[str, ...] = (pause,)) -> float:
         lab.cluster(workers={"lease_seconds": 60})

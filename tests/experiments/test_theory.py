@@ -1,0 +1,90 @@
+"""The reasons for answers: what theory expects, and what is said when the figures differ."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+from faultline.experiments import text
+from faultline.experiments.figures import Expected, Result
+from faultline.experiments.lab import LabCluster
+from faultline.experiments.model import Arms, all_experiments, experiment, groups
+from faultline.experiments.running import run
+from faultline.experiments.theory import HIGHER, LOWER, about, agrees, explanation, figure, ratio
+from provision.exit_codes import UsageError
+from tests.experiments.scripted_meter import ScriptedMeter
+
+
+def result(expected: Expected, *slow: float) -> Result:
+    figures = {"none": [10.0] * len(slow), "slow": list(slow)}
+    return Result(
+        "mine", "Lab", "Does it?", "seconds", True, 1, len(slow), "a machine", figures,
+        yes="higher", base=dict.fromkeys(figures, "none"), why="A cause.",
+        expected={"slow": expected},
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("expected", "slow", "told", "agreed"),
+    [
+        (about(1.09), [11], "1.09 times as long", True),
+        (about(1.09), [56], "1.09 times as long", False),
+        (about(1.09), [11, 14, 15], "1.09 times as long", None),
+        (ratio(1, 3), [8, 8.5, 8.9], "1.00 to 3.00 times as long", False),
+        (ratio(None, 0.5), [1], "at most 0.50 times as long", True),
+        (figure(20, None), [21], "at least 20 seconds", True),
+        (figure(20, None), [10], "at least 20 seconds", False),
+        (HIGHER, [15], "longer", True),
+        (HIGHER, [10], "longer", False),
+        (LOWER, [5, 6, 12], "shorter", None),
+    ],
+)
+def test_theory_is_the_reason_only_if_the_figures_agree(
+    expected: Expected, slow: list[float], told: str, agreed: bool | None
+) -> None:
+    found = result(expected, *slow)
+    begins = {True: "Why: ", None: "In theory: ", False: "The measurement disagrees with theory: "}
+    assert agrees(found) is agreed
+    assert explanation(found).startswith(begins[agreed])
+    assert f"A cause. Theory expects: slow, {told}." in explanation(found)
+
+
+def test_wrong_counts_confirm_no_theory() -> None:
+    found = result(about(2), 20)
+    found.wrong.append("slow: invalid: 3 words differ")
+    assert agrees(found) is None
+    found.yes, found.expected = "right", {}
+    assert explanation(found).startswith("The measurement disagrees with theory: counts were wrong")
+
+
+@pytest.mark.parametrize("quick", [True, False])
+def test_every_question_has_a_theory_of_its_arms(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quick: bool
+) -> None:
+    monkeypatch.setattr(text, "make", lambda *_: "gigabytes of text")
+    values = {}
+    for name, question in all_experiments().items():
+        lab = LabCluster(tmp_path, "unused", quick=quick)
+        arms = {label for group in groups(question.arms(lab)) for label in group}
+        expected = lab.expected(defaultdict(lambda: 6)) if callable(lab.expected) else lab.expected
+        assert lab.why.count(". ") == 1, name
+        assert expected.keys() <= arms, name
+        assert expected or question.yes == "right", name
+        values[name] = expected
+    assert values["half-speed"]["one at 50 %"]["low"] == pytest.approx(1.09, abs=0.005)
+    assert values["leases"]["10 s, two killed"] == figure(10, 15)
+
+
+def test_theory_about_a_missing_arm_is_refused(tmp_path: Path) -> None:
+    @experiment()
+    def mine(lab: LabCluster) -> Arms:
+        """Does it?"""
+        lab.explain("A cause.", {"solw": HIGHER})
+        return {"none": lambda: 1, "slow": lambda: 2}
+
+    lab = LabCluster(tmp_path, "unused", quick=True)
+    lab.meter = ScriptedMeter()
+    with pytest.raises(UsageError, match="explain names 'solw'; the arms are none, slow"):
+        run(mine, lab, tmp_path, 1, 1, lambda _: None)
