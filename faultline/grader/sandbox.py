@@ -59,6 +59,7 @@ def run(
             command,
             input=json.dumps(vars(task)),
             umask=0o022,  # the submission must be able to read the files of its host
+            process_group=0,  # Ctrl-C would end bwrap, and leave a host that is just starting
             capture_output=True,
             text=True,
             timeout=seconds,

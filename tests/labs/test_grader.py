@@ -10,12 +10,18 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
+import psutil
 import pytest
 import redis
 
+from faultline.grader.grades.batch import grade_all
+from faultline.grader.grades.records import Store
+from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data
+from faultline.grader.intake.submissions import Submission
 from faultline.grader.surroundings import prepare
 from provision.exit_codes import UsageError
 from tests.labs.planted import SECONDS, plant_all
@@ -70,6 +76,26 @@ def test_a_folder_of_submissions(data: Data, tmp_path: Path) -> None:
             assert "redis-py 4.6.0" in feedback
             assert not [other for other in rows if other != name and other in feedback]
     assert not wrong
+
+
+def test_an_interruption_while_a_host_starts(data: Data, tmp_path: Path) -> None:
+    """Expect no host to outlive the command: it would wait for that host."""
+    (tmp_path / "client.py").write_text("import signal; signal.pause()")
+    settings = Settings(("none",), 1, 1, 120, keep_client=True, all_runs=False)
+    store, surroundings = Store(tmp_path / "grades", settings), prepare()
+
+    def interrupt(_: str) -> None:
+        until = time.monotonic() + 60
+        while set(psutil.Process().children()) <= before:  # `poll` would miss the moment
+            assert time.monotonic() < until
+        raise KeyboardInterrupt
+
+    for _ in range(10):
+        before = set(psutil.Process().children())
+        with pytest.raises(KeyboardInterrupt):
+            grade_all([Submission("a", tmp_path)], store, data, surroundings, 1, interrupt, print)
+    left = ["pgrep", "-f", f"^bwrap .*{tmp_path}"]
+    poll(lambda: subprocess.run(left, capture_output=True, check=False).returncode == 1)
 
 
 def test_nothing_to_grade(tmp_path: Path) -> None:

@@ -95,12 +95,19 @@ def _result(
 
 
 def _end(running: Collection[Future[GradedRun]]) -> None:
-    """End all runs: a sandbox ends with its bwrap process."""
+    """End all runs. A sandbox ends with the child of its bwrap process.
+
+    While it starts, that child would outlive its parent. A stopped parent makes no new one.
+    """
     for future in running:
         future.cancel()
     while not all(future.done() for future in running):
         for process in psutil.Process().children():
             with suppress(psutil.Error):
                 if process.name() == "bwrap":
-                    process.kill()
+                    process.suspend()
+                    if process.status() == psutil.STATUS_STOPPED:
+                        for one in (*process.children(), process):
+                            with suppress(psutil.NoSuchProcess):
+                                one.kill()
         wait(running, timeout=0.1)
