@@ -27,6 +27,16 @@ SETTINGS = Settings(
     keep_client=False,
     all_runs=False,
 )
+#: runs.jsonl, as the released version writes it.
+RELEASED = (
+    '{"settings": "eb9a783e72bceb5b", "submission": "ada", "digest": "1", "reason": ""}\n'
+    '{"settings": "eb9a783e72bceb5b", "run": {"submission": "ada", "fault": "none", "number":'
+    ' 1, "limit": 60, "verdict": {"result": "correct", "wrong": 0, "words": {}, "cause": ""},'
+    ' "outcome": {"ended": "", "seconds": 1.0, "memory": 0, "counts": {}, "complete": false, '
+    '"pending": 0, "unread": 0, "group": true, "claims": 0, "workers": 0, "broken": [], '
+    '"refused": [], "output": "", "at_work": false, "traceback": "", "library_error": "", '
+    '"grader_failed": false}}}\n'
+)
 
 
 def run(
@@ -61,6 +71,14 @@ def test_stored_runs_count_again(tmp_path: Path) -> None:
     # If the first files are graded again, expect their last grade to stay until that is done
     store.begin(ada)
     assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
+
+
+def test_runs_of_the_released_version(tmp_path: Path) -> None:
+    """Expect them to be shown, and not to count again: they had other packages."""
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
+    assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
+    assert not store.record(Submission("ada", digest="1")).runs
 
 
 def test_a_longer_time_limit_repeats_what_it_may_change(tmp_path: Path) -> None:

@@ -38,8 +38,8 @@ def grade_folder(
         submissions = find(typed, Path(scratch), place)
         surroundings = prepare(settings.python, settings.requirements, progress.listener)
         data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
-        digest = f"{data.digest} {surroundings.python}"  # whose folder changes with its packages
-        store = Store(place, replace(settings, digest=digest, versions=surroundings.versions))
+        settings = replace(settings, versions=surroundings.versions, packages=surroundings.python)
+        store = Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)
         if all(record.complete for record in records) and not changed:

@@ -51,7 +51,8 @@ def _parts(record: Record, points: Mapping[str, float]) -> Iterator[str]:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
     if record.result(WORDS) == "wrong":
         yield "\nUnder faults, your own count without faults is expected, if it has all files."
-    yield f"\nYour code ran with {record.settings.versions}."
+    if record.settings.versions:
+        yield f"\nYour code ran with {record.settings.versions}."
     if words := record.unexplained_words:
         yield f"\n## {WORDS}: {words.result}\n"
         yield from _reason(words)

@@ -58,7 +58,10 @@ class Record:
     def words(self) -> Verdict | None:
         """Return the verdict on its words: one run with exact counts shows them right."""
         order = ("correct", "wrong", "unknown")
-        verdicts = [run.words for run in self.runs if run.words]
+        # Runs that were stored without this verdict were compared with the serial count.
+        verdicts = [
+            run.words or run.verdict for run in self.runs if run.words or run.verdict.correct
+        ]
         return min(verdicts, key=lambda verdict: order.index(verdict.result), default=None)
 
     @property
@@ -114,34 +117,36 @@ class Store:
         text = self._file.read()
         whole = text.rfind(b"\n") + 1  # a killed command may have left a part of a line
         self._file.truncate(whole)
+        # Runs without known versions stay in the table until their submission is graded again.
+        known = {one.key: one for one in (replace(settings, versions=""), settings)}
         for line in text[:whole].splitlines():
             stored = json.loads(line)
-            if stored.pop("settings") == settings.key:
-                self._apply(stored)
+            if stored_with := known.get(stored.pop("settings")):
+                self._apply(stored, stored_with)
 
-    def _apply(self, stored: dict[str, Any]) -> None:
+    def _apply(self, stored: dict[str, Any], settings: Settings) -> None:
         if "run" in stored:
             run = msgspec.convert(stored["run"], GradedRun)
             runs, place = self._histories[run.submission][-1].runs, (run.fault, run.number)
             runs[:] = [*(other for other in runs if (other.fault, other.number) != place), run]
         else:
-            record = Record(self._settings, **stored)
+            record = Record(settings, **stored)
             self._histories.setdefault(record.submission, []).append(record)
 
     def _save(self, stored: dict[str, Any]) -> None:
         line = json.dumps({"settings": self._settings.key, **stored})
         self._file.write(f"{line}\n".encode())
         self._file.flush()
-        self._apply(stored)
+        self._apply(stored, self._settings)
 
     def record(self, submission: Submission) -> Record:
-        """Return the record of a submission, a new one if its files have changed.
+        """Return the record of a submission, a new one if its files or versions have changed.
 
         It has no runs that nobody could judge, or whose result another time limit could change.
         """
         history = self._histories.get(submission.name)
-        same = (submission.digest, submission.reason)
-        if not history or (history[-1].digest, history[-1].reason) != same:
+        same = (submission.digest, submission.reason, self._settings)
+        if not history or (history[-1].digest, history[-1].reason, history[-1].settings) != same:
             return self.begin(submission)
         history[-1].runs[:] = filter(self._counts_again, history[-1].runs)
         return history[-1]

@@ -14,8 +14,8 @@ class Settings:
     """The settings that runs depend on. Stored runs count again only with the same ``key``.
 
     ``data`` is the pattern of the files, "" for generated ones; ``digest`` changes with
-    the files and the packages. ``python`` and ``requirements`` are as typed; ``versions`` names
-    what they gave.
+    the files. ``python`` and ``requirements`` are as typed; ``versions`` names what they gave,
+    and ``packages`` changes with that.
     """
 
     faults: tuple[str, ...]
@@ -29,10 +29,12 @@ class Settings:
     python: str = ""
     requirements: str = ""
     versions: str = ""
+    packages: str = ""
 
     @property
     def key(self) -> str:
         """Return a hash of all but the time limit, which many runs do not reach."""
-        return hashlib.sha256(
-            repr(replace(self, seconds=0)).encode(errors="surrogateescape")
-        ).hexdigest()[:16]
+        text = repr(replace(self, seconds=0))
+        if not self.versions:  # as stored by faultline when it had no surroundings to choose
+            text = text.rpartition(", python=")[0] + ")"
+        return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]
