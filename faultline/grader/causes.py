@@ -108,7 +108,8 @@ def _counts(
         return
     high = sum(found > right for right, found in wrong.values())
     # With an empty stream the counts are final, even if the client did not finish.
-    if outcome.ended and (outcome.unread or outcome.pending or not outcome.group):
+    is_final = not outcome.ended or (outcome.group and not outcome.unread and not outcome.pending)
+    if not is_final:
         yield f"the count is too high for {plural(high, 'word')}" if high else ""
     else:
         differences = {word: found - right for word, (right, found) in wrong.items()}
@@ -117,7 +118,7 @@ def _counts(
         yield from (not is_own and miscounted(expected, differences)) or [
             f"the count is above {than} for {plural(high, 'word')}, and below for {low:,}"
         ]
-    if outcome.single_write and (high or not outcome.ended):
+    if outcome.single_write and (high or is_final):
         yield (
             f"a worker sent {outcome.single_write} outside a function or transaction: counting a "
             "file and acknowledging it is not one step"

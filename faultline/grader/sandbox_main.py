@@ -86,7 +86,8 @@ class Host:
         found = self._found()
         silence = found.pop("ended")
         ended = (explain_missing(traceback) if ended or report else "") or report or ended
-        is_unfinished = found.get("pending") or found.get("unread") or not found.get("group", True)
+        # With only pending files left, workers may also have ended because they seemed done.
+        is_unfinished = found.get("unread") or not found.get("group", True)
         if is_unfinished and not left and self._has_met_a_restart(traceback):
             unmet = [*unmet, "no worker survives a restart of Redis"]
         errors = self._redis.errors

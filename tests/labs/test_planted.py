@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from faultline.grader.grading import Data, grade
-from tests.labs.planted import ALL, REFERENCE, VARIANTS, plant
+from tests.labs.planted import ALL, REFERENCE, SECONDS, VARIANTS, plant
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 
@@ -39,7 +39,7 @@ def test_a_change_gets_its_result_and_cause(data: Data, tmp_path: Path, name: st
     """Expect one run to tell: faults hit in the middle of a commit, and not at random."""
     expected = ALL[name].expected
     fault = "redis" if name == "not-atomic" else expected.fault
-    graded = grade(plant(name, tmp_path), data, fault, 1, PATIENCE)
+    graded = grade(plant(name, tmp_path), data, fault, 1, PATIENCE if name in VARIANTS else SECONDS)
     assert graded.words
     assert (graded.verdict.result, graded.words.result) == (expected.result, expected.words), graded
     assert re.search(expected.cause, graded.verdict.cause), graded
