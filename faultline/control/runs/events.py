@@ -88,12 +88,14 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         own = [row["replica"]["digest"] for row in recorded if row.get("replica")]
         lasting |= {one for one, later in pairwise(own + own[-1:]) if one == later}
     latest: dict[str, str] = {}
-    together = None
+    together, were_apart = None, False
     for at, host, digest in sorted(digests):
         latest[host] = digest
         if len(set(latest.values())) > 1:
             continue
-        if together is not None and at - together > APART_SECONDS and digest in lasting:
+        were_apart |= together is not None and at - together > APART_SECONDS
+        if were_apart and digest in lasting:
+            were_apart = False
             yield from (event(name, "alike", "replicas are alike", at) for name in latest)
         together = at
 

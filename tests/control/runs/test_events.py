@@ -69,6 +69,14 @@ def test_replicas_that_are_alike_again() -> None:
     assert list(events.of_digests({"h1": [{"at": 1}, {"at": 9, "replica": {}}]})) == []
 
 
+def test_equal_digests_by_chance_do_not_hide_the_end_of_a_difference() -> None:
+    rows = {
+        host: [{"at": at, "replica": {"digest": digest}} for at, digest in enumerate(told)]
+        for host, told in {"h1": "0abcde=fZ", "h2": "0vwxyz=gZ"}.items()
+    }
+    assert [one["at"] for one in events.of_digests(rows)] == [8, 8]
+
+
 def test_a_driver_that_was_away() -> None:
     """Expect a gap between two rows to be told, and not that the job took long to begin."""
     rows = rows_since([{"at": 21.0}, {"at": 22.5}, {"at": 28.0}], 0.0)
