@@ -9,11 +9,12 @@ import logging
 import shutil
 import subprocess
 import time
+from functools import partial
 from pathlib import Path
 
 from redis import VERSION, Redis
 from redis.backoff import ConstantBackoff
-from redis.exceptions import BusyLoadingError, ConnectionError, ResponseError, TimeoutError
+from redis.exceptions import ResponseError
 from redis.retry import Retry
 
 from base import Worker
@@ -28,16 +29,24 @@ LIBRARY = Path(__file__).with_name("mylib.lua")
 LEASE_MS = 2000
 
 
+class PatientRedis(Redis):
+    """Sends a command again until Redis answers: each may run twice without harm.
+
+    The option `retry` of redis-py 4 does not cover the making of a connection.
+    """
+
+    def execute_command(self, *words, **options):
+        send = partial(super().execute_command, *words, **options)
+        return Retry(ConstantBackoff(0.1), 600).call_with_retry(send, lambda _: None)
+
+
 class MyRedis:
     password = None
 
     def __init__(self):
-        # Without an answer, commands are sent again: each may run twice without harm.
-        errors = [ConnectionError, TimeoutError, BusyLoadingError, OSError]
-        retry = Retry(ConstantBackoff(0.1), 600)
         # The course's redis-py 4 knows only this protocol, and no option for it.
         options = {"protocol": 2} if VERSION[0] >= 5 else {}
-        self.rds = Redis(password=self.password, retry=retry, retry_on_error=errors, **options)
+        self.rds = PatientRedis(password=self.password, **options)
         self.files = []
         self.rds.flushall()
         self._prepare()

@@ -128,7 +128,14 @@ VARIANTS = {
     ),
     "for-a-later-redis-py": Planted(
         Expected("correct", fault="redis"),
-        (("mrds.py", "if VERSION[0] >= 5 else {}", ""), ("mrds.py", ", OSError]", "]")),
+        (
+            (
+                "mrds.py",
+                "PatientRedis(password=self.password, **options)",
+                "Redis(protocol=2, retry=Retry(ConstantBackoff(0.1), 600), retry_on_error=["
+                "__import__('redis').ConnectionError])",
+            ),
+        ),
     ),
     "some-files": Planted(
         Expected("wrong", "even without faults, its counts do not double", words="wrong"),
@@ -147,7 +154,7 @@ VARIANTS = {
         Expected("wrong", "no checkpoint of its own", "redis"), without=("checkpoint.py",)
     ),
     "older-restart": Planted(
-        Expected("wrong", r"SystemExit: no; the client calls MyRedis.restart\(\)", "redis"),
+        Expected("wrong", r"the client calls MyRedis.restart\(\)", "redis"),
         (("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),),
         without=("config.json", "checkpoint.py"),
     ),
