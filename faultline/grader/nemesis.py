@@ -17,7 +17,7 @@ from signal import SIGKILL
 import psutil
 from redis.exceptions import ResponseError
 
-from faultline.grader.host.writes import HOLD_SECONDS, POLL_SECONDS, Writes, by_port
+from faultline.grader.host.writes import HOLD_SECONDS, POLL_SECONDS, Stopped, Writes, by_port
 from faultline.grader.redis_service import Entries, RedisService
 from faultline.grader.task import MISSED
 
@@ -113,9 +113,8 @@ class Nemesis:
 
     def _kill(self, client: int) -> bool:
         if found := self._writes.stop_in_commit(client, later=bool(self._done)):
-            worker, command = found
-            worker.kill()
-            self._note(f"worker {worker.pid} killed after its {command}")
+            found.worker.kill()
+            self._note(f"worker {found.worker.pid} killed after its {found.command}")
         return bool(found)
 
     def _kill_redis(self, client: int) -> bool:
@@ -124,15 +123,14 @@ class Nemesis:
         with self._redis.lock:  # the client restarts Redis, too
             self._await_checkpoint()
             if found := self._writes.stop_in_commit(client, later=bool(self._done)):
-                worker, command = found
                 try:
                     if self._has_saved:
-                        self._lose_work()
+                        self._lose_work(found)
                     self._redis.restart(SIGKILL)
                 finally:
-                    worker.resume()
-                saved = f"; its checkpoint is from after a worker's {command}" * self._has_saved
-                self._note(f"Redis killed{saved}")
+                    found.worker.resume()
+                saved = f"; its checkpoint is from after a worker's {found.command}"
+                self._note(f"Redis killed{saved * self._has_saved}")
         return bool(found)
 
     def _note_saves(self, start: str, saves: int) -> None:
@@ -147,8 +145,12 @@ class Nemesis:
                 self._note_saves(*self._redis.saves())
                 self._waited += time.monotonic() - began
 
-    def _lose_work(self) -> None:
-        """Make a checkpoint, and wait until it lacks a file that was done, for a limited time."""
+    def _lose_work(self, stopped: Stopped) -> None:
+        """Make a checkpoint, and wait until it lacks a file that was done, for a limited time.
+
+        It also lacks the stopped worker's next write: after the restart that would complete the
+        commit.
+        """
         saved, left = -1.0, 0
         until = time.monotonic() + 2 * HOLD_SECONDS
         while time.monotonic() < until:
@@ -156,6 +158,7 @@ class Nemesis:
                 with suppress(ResponseError):  # it is making one
                     self._redis.client.save()
                     saved, left = self._redis.checkpoint(), self._redis.entries().left
+                    self._writes.step(stopped)
             elif self._redis.entries().left < left:
                 return
             time.sleep(POLL_SECONDS)

@@ -32,6 +32,7 @@ class Planted:
 
 COMMIT = 'self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)'
 ADDED_ONCE = "if redis.call('SADD', done, entry) == 1 then"
+ACKNOWLEDGE = "  redis.call('XACK', stream, group, entry)\n"
 PLANTED = {
     "reference": Planted(Expected("correct")),
     "not-atomic": Planted(
@@ -40,10 +41,13 @@ PLANTED = {
             (
                 "mrds.py",
                 COMMIT,
-                "pipeline = self.rds.pipeline(transaction=False)\n"
-                "        for word, count in counts.items():\n"
-                "            pipeline.zincrby(COUNT, count, word)\n"
-                "        pipeline.execute()\n"
+                "def add():\n"
+                "            pipeline = self.rds.pipeline(transaction=False)\n"
+                "            for word, count in counts.items():\n"
+                "                pipeline.zincrby(COUNT, count, word)\n"
+                "            pipeline.execute()\n"
+                # Without a retry it would have a second mistake: its workers die with Redis.
+                "        Retry(ConstantBackoff(0.1), 600).call_with_retry(add, lambda _: None)\n"
                 "        self.rds.sadd(DONE, entry)\n"
                 "        self._call(self.rds.xack, IN, Worker.GROUP, entry)",
             ),
@@ -64,7 +68,7 @@ PLANTED = {
     "no-acknowledgement": Planted(
         Expected("wrong", "XACK"),
         (
-            ("mylib.lua", "  redis.call('XACK', stream, group, entry)\n", ""),
+            ("mylib.lua", ACKNOWLEDGE, ""),
             (
                 "mrds.py",
                 "        if self.files and self.rds.scard(DONE) == len(self.files):",
@@ -115,6 +119,7 @@ PLANTED = {
 WORDS = 'yield from str(text).split(" ")'
 WRITE = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
 RESTART = "def restart(self, downtime=0):"
+SECOND_STEP = "redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])"
 #: Those that are graded one by one.
 VARIANTS = {
     "as-in-the-course": Planted(
@@ -149,6 +154,25 @@ VARIANTS = {
         Expected("correct", fault="none"),
         (("worker.py", "while rds.is_pending():", "while True:"),),
         without=("config.json",),
+    ),
+    # One commit at a time, few checkpoints, no restarts of its own: chance does not find it.
+    "two-steps": Planted(
+        Expected("wrong", "counted more than once|not counted", "redis"),
+        (
+            ("mylib.lua", ADDED_ONCE, "if redis.call('SISMEMBER', done, entry) == 0 then"),
+            ("mylib.lua", ACKNOWLEDGE, ""),
+            ("mrds.py", "import logging", "import fcntl, logging"),
+            (
+                "mrds.py",
+                COMMIT,
+                "with open(LIBRARY) as lock:\n"
+                "            fcntl.flock(lock, fcntl.LOCK_EX)\n"
+                f"            {COMMIT}\n"
+                f"            self.rds.eval({SECOND_STEP!r}, 2, IN, DONE, Worker.GROUP, entry)",
+            ),
+            ("mrds.py", RESTART, f"{RESTART}\n        return"),
+            ("checkpoint.py", "time.sleep(interval)", "time.sleep(5)"),
+        ),
     ),
     "no-checkpoints": Planted(
         Expected("wrong", "no checkpoint of its own", "redis"), without=("checkpoint.py",)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 
 import psutil
 from redis.exceptions import RedisError
@@ -25,6 +26,15 @@ HOLD_SECONDS, POLL_SECONDS = 1.0, 0.005
 TRIES = 5
 #: Time after which Redis goes on by itself, ms.
 MOST_MS = 10_000
+
+
+@dataclass(frozen=True)
+class Stopped:
+    """A stopped worker, the port of its connection, and the last command that it sent."""
+
+    worker: psutil.Process
+    port: str
+    command: str
 
 
 class Writes:
@@ -51,8 +61,8 @@ class Writes:
         rows = self._redis.client.client_list()
         return {_port(row): row["cmd"] for row in rows if "b" in row["flags"]}
 
-    def stop_in_commit(self, client: int, *, later: bool) -> tuple[psutil.Process, str] | None:
-        """Stop a worker after a command of its commit, and return both. None: nobody commits.
+    def stop_in_commit(self, client: int, *, later: bool) -> Stopped | None:
+        """Stop a worker after a command of its commit. Return None if nobody commits.
 
         That is the first command; with ``later``, the one after it, which gets the next
         entry if a commit is one step.
@@ -76,21 +86,24 @@ class Writes:
                     return None
                 if port or not tries_left:
                     port = port or commits[0]
-                    worker, command = workers[port], held[port]
-                    worker.suspend()
+                    stopped = Stopped(workers[port], port, held[port].upper())
+                    stopped.worker.suspend()
                     self._look_at_command(port)
                     break
             time.sleep(POLL_SECONDS)
-        if later:
-            until = time.monotonic() + HOLD_SECONDS
-            with self.hold():
-                worker.resume()
-                while port not in (held := self.held()) and time.monotonic() < until:
-                    time.sleep(POLL_SECONDS)
-                worker.suspend()
-                command = held.get(port, command)
-                self._look_at_command(port)
-        return worker, command.upper()
+        return self.step(stopped) if later else stopped
+
+    def step(self, stopped: Stopped) -> Stopped:
+        """Let a stopped worker send its next write, and stop it again."""
+        until = time.monotonic() + HOLD_SECONDS
+        worker, port = stopped.worker, stopped.port
+        with self.hold():
+            worker.resume()
+            while port not in (held := self.held()) and time.monotonic() < until:
+                time.sleep(POLL_SECONDS)
+            worker.suspend()
+            self._look_at_command(port)
+        return Stopped(worker, port, held.get(port, stopped.command).upper())
 
     def _look_at_command(self, port: str) -> None:
         """Note the command of a connection if it changes counts, outside a transaction."""
