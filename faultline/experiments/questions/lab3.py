@@ -73,6 +73,13 @@ def failed_workers(lab: LabCluster) -> Arms:
 @experiment("Lab 3", LATENCY)
 def slow_workers(lab: LabCluster) -> Arms:
     """Do stragglers increase the latency?"""
+
+    def slowed() -> float:
+        # For the whole stream: a short limit delays too few files for this figure.
+        p99 = latency_during(lab, "slow-worker --cpu 5 --for 24h --unmeasured")
+        lab.fab("restore-worker")
+        return p99
+
     lab.explain(
         "A slow worker goes on taking files, and delays each of them. One that stands still "
         "delays only the few that it holds, which are less than the 1 % that this figure leaves"
@@ -81,9 +88,7 @@ def slow_workers(lab: LabCluster) -> Arms:
     )
     return {
         "none": partial(latency_during, lab),
-        "one at 5 % of a core": partial(
-            latency_during, lab, "slow-worker --cpu 5 --for 3 --unmeasured"
-        ),
+        "one at 5 % of a core": slowed,
         "one stands still": partial(latency_during, lab, "pause-worker --for 3"),
     }
 
