@@ -15,7 +15,7 @@ import pytest
 
 from faultline.api import Cluster
 from faultline.faults.past_faults import lines
-from faultline.history.judges import Verdict
+from faultline.history.verdict import Verdict
 from faultline.host_network import guarded
 from faultline.own_cluster import destroy
 from faultline.tasks.command import Error

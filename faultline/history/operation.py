@@ -6,6 +6,7 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+from faultline.history.values import plain
 from provision.exit_codes import UsageError
 
 #: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
@@ -49,7 +50,7 @@ class Operation:
     def line(self) -> str:
         """Return the operation as JSON, without an empty error."""
         fields = {name: value for name, value in vars(self).items() if name != "error" or value}
-        return json.dumps(fields, default=_plain)
+        return json.dumps(plain(fields))
 
 
 def shortened(value: str) -> str:
@@ -73,12 +74,3 @@ def read(text: str, file: str = "history") -> list[Operation]:
             raise UsageError(message) from None
         operations.append(operation)
     return operations
-
-
-def _plain(value: object) -> object:
-    """Return a value that JSON does not know as one that it does."""
-    if value is ...:  # nobody has set it
-        return None
-    if isinstance(value, bytes):  # as clients read what was written as text
-        return value.decode(errors="backslashreplace")
-    return list(value) if isinstance(value, set | frozenset) else repr(value)
