@@ -31,7 +31,7 @@ def judge(
     deadline = time.monotonic() + seconds
     parts: dict[tuple[bool, str], list[Operation]] = defaultdict(list)
     for operation in history:
-        if operation.kind in kinds and operation.result != FAIL:
+        if operation.kind in kinds and (operation.result != FAIL or operation.kind in REGISTERS):
             parts[operation.kind in SETS, operation.of].append(operation)
     unknown, number = [], 0
     for (is_set, name), operations in sorted(parts.items(), key=lambda part: len(part[1])):
@@ -39,7 +39,7 @@ def judge(
             continue
         error = _set(name, operations) if is_set else judge_register(name, operations, deadline)
         if error is None:
-            number += len(operations)
+            number += sum(operation.result != FAIL for operation in operations)
         elif error.verdict == INVALID:
             return replace(error, start=min(operation.began for operation in history))
         else:

@@ -6,21 +6,21 @@ import json
 import math
 from collections.abc import Sequence
 
-from faultline.history.operation import OK, Operation, shortened
+from faultline.history.operation import FAIL, OK, Operation, shortened
 from faultline.history.search import Step, impossible
 from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 
 
 def judge_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
-    """Return None if the register is valid."""
+    """Return None if the register is valid. Operations that failed help to explain an error."""
     steps = []
     for number, one in enumerate(operations):
         is_certain = one.result == OK
         old, new = one.value if one.kind == "swap" else (one.value, one.value)
         expects = None if one.kind == "write" else canonical(old)
         makes = None if one.kind == "read" else canonical(new)
-        if is_certain or makes:
+        if is_certain or (makes and one.result != FAIL):
             ended = one.ended if is_certain else math.inf
             steps.append(Step(one.began, ended, expects, makes, is_certain, number))
     if all(step.expects is None for step in steps if step.is_certain):
