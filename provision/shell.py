@@ -10,6 +10,7 @@ from typing import NoReturn, TypedDict
 from provision.connect.factory import abilities, connect
 from provision.connect.placement import astray
 from provision.exit_codes import UsageError
+from provision.host import view
 from provision.inventory.model import Host, Inventory
 from provision.result import Listener, Result
 
@@ -39,7 +40,7 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
-    """Return the words before a command in a host's network."""
+    """Return the words before a command in a host's network, with its name."""
     if not abilities(inventory).is_local:
         raise UsageError("the hosts of this inventory are other machines: use ssh")
     if reason := astray(inventory, command_line):
@@ -49,7 +50,7 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
     connector = connect(inventory, host)
     if connector.lacks_network:
         raise UsageError(f"--host {host.name}: it is not there yet: run fab provision")
-    return connector.enter()
+    return [*connector.enter(), *view.for_commands(inventory, host)]
 
 
 def _replace(words: list[str]) -> NoReturn:

@@ -19,7 +19,7 @@ from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, bundle
 from provision.connect.factory import abilities
 from provision.connect.placement import LOOPBACK
-from provision.host import operations, programs, sentinel, server_commands, templates
+from provision.host import operations, programs, sentinel, server_commands, templates, view
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.fact_commands import redis_failure
 from provision.host.facts import Facts
@@ -361,6 +361,7 @@ class Site:
             "down_after": sentinel.DOWN_AFTER_SECONDS,
             "servers": len(self.inventory.redis_hosts),
             "programs": [program.name for program in self.inventory.programs_of(self.host)],
+            "view": shlex.join(view.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
             "hashes": self.secrets.hashes,
