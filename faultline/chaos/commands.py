@@ -98,9 +98,9 @@ def check(inventory: Inventory, name: Typed) -> Result[Checked]:
     run = run_folders.find(name) if name else _latest(run_folders)
     recorded = _file(run_folders, run.name, HISTORY)
     if run.facts["kind"] == "history":
-        verdict = judge(history.read(recorded, HISTORY))
+        verdict = judge(history.read(recorded, HISTORY), **run.facts.get("given", {}))
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
-        return Result.of_verdict(verdict.verdict, cast(Checked, answer), [text])
+        return verdict.result(cast(Checked, answer), [text])
     found = cast(Checked, judged(run.name, recorded))
     return Result.of_verdict(found["verdict"], found, ["\n".join(lines(found))])
 

@@ -3,82 +3,161 @@
 from __future__ import annotations
 
 import time
-from collections import defaultdict
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from faultline.history.operation import FAIL, OK, Operation
+from faultline.history import doubts
+from faultline.history.evidence import Circumstances, Evidence, Fault, gather
+from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, Operation
 from faultline.history.registers import judge_register
-from faultline.history.values import canonical
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
+from faultline.history.sets import judge_set
+from faultline.history.values import address_in, canonical
+from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 
-REGISTERS, SETS = ("write", "read", "swap"), ("add", "read_all")
+__all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
+
+NOTHING = "there was nothing to compare"
+#: True for a set, and the name.
+Key = tuple[bool, str]
+Keys = dict[Key, list[Operation]]
 
 
 def judge(
-    history: Sequence[Operation], seconds: float = 60, kinds: Sequence[str] = REGISTERS + SETS
+    history: Sequence[Operation],
+    seconds: float = 60,
+    kinds: Sequence[str] = REGISTERS + SETS,
+    faults: Sequence[Fault] = (),
+    clients: Sequence[str] = (),
+    gaps: Sequence[str] = (),
 ) -> Verdict:
-    """Judge each register and set that the kinds of operations use, and return the worst verdict.
+    """Judge each register and each set, and return the worst verdict with its evidence.
 
     A register is linearizable: each operation takes effect at one moment between its begin and its
     end. One whose result is unknown may do so at any later time, or never. What needs more time
-    than ``seconds`` is unknown.
+    than ``seconds`` is unknown. A set keeps its elements (sets.py).
 
-    A set keeps its elements: those whose add was acknowledged, or that a read has shown, are in
-    each read that began after the last add had ended. Jepsen's checker `set` asks the same
-    (https://github.com/jepsen-io/jepsen).
+    Without a wrong answer the verdict is still unknown if the history proves too little
+    (doubts.py), or if operations outside ``kinds`` are not valid. ``faults`` are those of
+    `fab faults`, by the history's clock. ``clients`` must each have had an answer. Each of ``gaps``
+    says what the recorder could not see.
     """
     deadline = time.monotonic() + seconds
-    parts: dict[tuple[bool, str], list[Operation]] = defaultdict(list)
-    for operation in history:
-        if operation.kind in kinds and (operation.result != FAIL or operation.kind in REGISTERS):
-            parts[operation.kind in SETS, operation.of].append(operation)
-    unknown, number = [], 0
-    for (is_set, name), operations in sorted(parts.items(), key=lambda part: len(part[1])):
-        if all(operation.result != OK for operation in operations):
-            continue
-        error = _set(name, operations) if is_set else judge_register(name, operations, deadline)
+    given = Circumstances(tuple(faults), tuple(clients), tuple(gaps))
+    evidence = gather(history, given)
+    doubt, note = doubts.last_fault(history, evidence)
+    keys, left_out = _keys(history)
+    unknown = [*gaps, *left_out]
+    found, unclear = _judge_keys(keys, kinds, deadline)
+    if found is None:
+        if evidence.total.answered:
+            unknown += filter(None, [doubt, *_thin(history, evidence, clients), *unclear.values()])
+            unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
+        elif history:
+            error = doubts.first_error(history)
+            unknown.append(f"none of {len(history):,} operations had an answer{error}")
+        if not unknown and not any(one.kind in kinds for one in history):
+            unknown.append(f"there was no {' or '.join(kinds)}" if history else NOTHING)
+        number = sum(one.result != FAIL and one.kind in kinds for one in history)
+        found = Verdict.of((), unknown, f"all answers were possible; operations: {number:,}")
+    start = min((operation.began for operation in history), default=0.0)
+    evidence = replace(evidence, notes=[note] if note else [])
+    return replace(found, start=start, evidence=evidence, given=given)
+
+
+def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
+    """Return the keys that can be judged, and a sentence for each kind that no judge knows."""
+    keys: Keys = defaultdict(list)
+    others = []
+    for one in history:
+        is_set = one.kind in SETS
+        (keys[is_set, one.of] if is_set or one.kind in REGISTERS else others).append(one)
+    for one in others:  # it may have changed its key, and so explain any answer
+        keys.pop((False, one.of), None)
+        keys.pop((True, one.of), None)
+    return keys, [
+        f"operations of kind {kind!r} were left out ({number:,}): the kinds are"
+        f" {', '.join(REGISTERS + SETS)}"
+        for kind, number in Counter(one.kind for one in others).items()
+    ]
+
+
+def _judge_keys(
+    keys: Keys, kinds: Sequence[str], deadline: float
+) -> tuple[Verdict | None, dict[Key, str]]:
+    """Return the first invalid verdict on a key of ``kinds``, or the doubts about all keys."""
+    asked = {kind in SETS for kind in kinds}
+    unknown = {}
+    for is_set, name in sorted(keys, key=lambda key: (key[0] not in asked, len(keys[key]))):
+        error = _judge_key(name, keys[is_set, name], is_set, deadline)
         if error is None:
-            number += sum(operation.result != FAIL for operation in operations)
-        elif error.verdict == INVALID:
-            return replace(error, start=min(operation.began for operation in history))
-        else:
-            unknown.append(error.reason)
-    if not (number or unknown) and history:
-        first = next((f": {one.error}" for one in history if one.error), "")
-        unknown = [f"none of {len(history):,} operations had an answer{first}"]
-    if unknown or not number:
-        return Verdict(UNKNOWN, "; ".join(unknown) or "there was nothing to compare")
-    return Verdict(VALID, f"all answers were possible; operations: {number:,}")
-
-
-def _set(name: str, operations: Sequence[Operation]) -> Verdict | None:
-    """Return None if the set is valid."""
-    adds = [operation for operation in operations if operation.kind == "add"]
-    added, until = (
-        {canonical(add.value) for add in adds},
-        max((add.ended for add in adds), default=0),
-    )
-    known: dict[str, Operation] = {}  # with the first operation that knew the element
-    is_compared = False
-    for operation in sorted(operations, key=lambda operation: operation.ended):
-        if operation.result != OK:
             continue
-        is_read = operation.kind == "read_all"
-        elements = set(map(canonical, (operation.value or ()) if is_read else [operation.value]))
-        if never := elements - added:
-            return Verdict(INVALID, f"{name} has {min(never)}, which nobody added", (operation,))
-        if is_read and operation.began > until:
-            is_compared = True
-            before = {text for text, first in known.items() if first.ended < operation.began}
-            if lost := before - elements:
-                reason = (
-                    f"{name} has lost {len(lost):,} of {len(before):,} acknowledged elements, such"
-                    f" as {min(lost)}, and has {len(elements - before):,} that are not acknowledged"
-                )
-                return Verdict(INVALID, reason, (known[min(lost)], operation))
-        for text in elements:
-            known.setdefault(text, operation)
-    if not is_compared:
-        return Verdict(UNKNOWN, f"{name} was not read after its last add")
-    return None
+        if is_set not in asked:
+            unknown[is_set, name] = f"{name} was left out, and is {error!r}"
+        elif error.verdict == INVALID:
+            return error, {}
+        else:
+            unknown[is_set, name] = error.reason
+    return None, unknown
+
+
+def _judge_key(
+    name: str, operations: Sequence[Operation], is_set: bool, deadline: float
+) -> Verdict | None:
+    """Return None if a register or set is valid."""
+    if not any(one.result == OK for one in operations):
+        if any(map(doubts.is_heard, operations)):
+            return None
+        return Verdict(UNKNOWN, f"{name} never had an answer{doubts.first_error(operations)}")
+    values = (one.value for one in operations if type(one.value) is not int)
+    if address := next(filter(None, map(address_in, values)), ""):
+        reason = f"{name} has {address}, which cannot be compared: record its content instead"
+        return Verdict(UNKNOWN, reason)
+    error = judge_set(name, operations) if is_set else judge_register(name, operations, deadline)
+    if error is not None and error.verdict == INVALID and (text := _number_as_text(operations)):
+        reason = f"{name} was given the number {text}, and read as text: record both as one type"
+        return Verdict(UNKNOWN, reason)
+    return error
+
+
+def _number_as_text(operations: Sequence[Operation]) -> str:
+    """Return a number that was written, and read as text, or "". Redis answers so, and is right."""
+    written = [one.value for one in operations if one.kind in ("write", "add")]
+    written += (one.value[1] for one in operations if one.kind == "swap")
+    if any(isinstance(value, str) for value in written):
+        return ""
+    texts = [
+        value
+        for one in operations
+        if one.kind in READS and one.result == OK
+        for value in (one.value if isinstance(one.value, list) else [one.value])
+        if isinstance(value, str)
+    ]
+    numbers = [value for value in written if isinstance(value, int | float)] if texts else []
+    return min({*map(canonical, numbers), *map(str, numbers)}.intersection(texts), default="")
+
+
+def _thin(
+    history: Sequence[Operation], evidence: Evidence, clients: Sequence[str]
+) -> Iterator[str]:
+    """Yield the reasons why the answers of a history prove too little."""
+    yield from doubts.silent_clients(history, evidence, clients)
+    if evidence.total.answered < len(history):
+        reads = [one for one in history if one.kind in READS]
+        yield doubts.last_outage(history, "operations") or doubts.last_outage(reads, "reads")
+    if len(history) > 1 and all(one.began == one.ended == history[0].began for one in history):
+        yield "the clock stood still, so any order is possible"
+
+
+def _unseen_changes(keys: Keys) -> Iterator[str]:
+    """Yield a sentence for each key of which no change was seen.
+
+    A few changes may go unseen by chance, if changes of another register or set were seen.
+    """
+    unseen = {key: found for key, found in keys.items() if not doubts.is_change_seen(found)}
+    with_seen = {is_set for is_set, _ in keys.keys() - unseen}
+    for (is_set, name), operations in unseen.items():
+        changes = [one for one in operations if one.kind not in READS]
+        if len(changes) > (doubts.FEW if is_set in with_seen else 0):
+            error = doubts.first_error(changes)
+            yield f"no read saw a change of {name} ({len(changes):,} tried){error}"

@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import json
+import math
+import re
 from dataclasses import dataclass
+from sys import intern
 from typing import Any
+
+import msgspec
 
 from faultline.history.values import plain
 from provision.exit_codes import UsageError
@@ -12,6 +17,11 @@ from provision.exit_codes import UsageError
 #: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
 #: time.
 OK, FAIL, UNKNOWN = "ok", "fail", "unknown"
+#: Values of ``kind`` that the judges know. A chaos run has others.
+REGISTERS, SETS = ("write", "read", "swap"), ("add", "read_all")
+READS = ("read", "read_all")
+#: Seconds since 1970 are in this range from 2001 to 2286.
+EARLIEST, LATEST = 1e9, 1e10
 #: Most characters of a value that people see.
 SHOWN = 60
 
@@ -43,34 +53,104 @@ class Operation:
         value = repr(self.value)
         if self.kind == "swap":
             value = f"{self.value[0]!r} -> {self.value[1]!r}"
-        elif self.kind == "read_all":
+        elif self.kind == "read_all" and isinstance(self.value, list):
             value = f"{len(self.value)} elements"
         return f"{self.kind} {self.of}{':' * self.kind.startswith('read')} {shortened(value)}"
 
     def line(self) -> str:
         """Return the operation as JSON, without an empty error."""
         fields = {name: value for name, value in vars(self).items() if name != "error" or value}
-        return json.dumps(plain(fields))
+        return json.dumps(fields | {"value": plain(self.value)})
 
 
 def shortened(value: str) -> str:
     return value if len(value) <= SHOWN else f"{value[:SHOWN]}..."
 
 
-def read(text: str, file: str = "history") -> list[Operation]:
-    """Parse a history. Raises UsageError, which names the file and the line."""
+class _Line(msgspec.Struct, gc=False):
+    """An operation as any language may write it. Other keys are ignored."""
+
+    process: str | int
+    kind: str
+    of: str | int
+    began: float
+    ended: float
+    result: str
+    value: Any = ...
+    error: Any = None
+
+
+_decode = msgspec.json.Decoder(_Line).decode
+
+
+def read(text: str, file: str = "history", *, strict: bool = False) -> list[Operation]:
+    """Parse a history. Raises UsageError, which names the file and the line.
+
+    ``strict`` also refuses kinds that no judge knows, and times that are no seconds since 1970.
+    """
     operations = []
-    for number, line in enumerate(text.splitlines(), 1):
+    # Not `splitlines`: it would copy the text, and also split at U+2028 inside a string.
+    for number, found in enumerate(re.finditer(r"(?m)^.*", text.removeprefix("\ufeff")), 1):
+        if not (line := found[0].strip()):
+            continue
         try:
-            operation = Operation(**json.loads(line))
-            if operation.ended - operation.began < 0:
-                raise ValueError("it ended before it began")
-            if operation.result not in (OK, FAIL, UNKNOWN):
-                raise ValueError(f"result {operation.result!r} is none of ok, fail and unknown")
-            if operation.kind == "swap" and len(operation.value) != 2:
-                raise ValueError("the value of a swap is [old, new]")
-        except (ValueError, TypeError) as error:
+            operations.append(_operation(line, strict))
+        except (ValueError, RecursionError) as error:
             message = f"{file}, line {number}: {error}: not as docs/formats.md describes"
             raise UsageError(message) from None
-        operations.append(operation)
     return operations
+
+
+def _operation(text: str, strict: bool) -> Operation:
+    """Parse a line. Raises ValueError."""
+    try:
+        line = _decode(text)
+    except ValueError:  # Python also writes NaN and lone surrogates, which msgspec refuses
+        line = msgspec.convert(_loads(text), _Line)
+    if not -math.inf < line.began <= line.ended < math.inf:
+        is_reversed = line.ended < line.began
+        raise ValueError("it ended before it began" if is_reversed else "a time is not finite")
+    if line.result not in (OK, FAIL, UNKNOWN):
+        raise ValueError(f"result {line.result!r} is none of ok, fail and unknown")
+    if line.kind == "swap" and not (isinstance(line.value, list) and len(line.value) == 2):
+        raise ValueError("the value of a swap is [old, new]")
+    if strict:
+        _require_known(line)
+    return Operation(
+        intern(str(line.process)),
+        intern(line.kind),
+        intern(str(line.of)),
+        line.began,
+        line.ended,
+        intern(line.result),
+        None if line.value is ... else line.value,
+        str(line.error or ""),
+    )
+
+
+def _loads(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except json.JSONDecodeError as error:  # its message would name line 1
+        raise ValueError(f"no JSON object: {error.msg} at column {error.colno}") from None
+
+
+def _require_known(line: _Line) -> None:
+    """Raise ValueError if the judges or a timeline would misread the line."""
+    if line.began < EARLIEST:
+        raise ValueError(
+            f"began {line.began:g} is not in seconds since 1970: add the time of the start"
+            " (the history of a chaos run is a run already)"
+        )
+    if line.ended >= LATEST:
+        units = {1e3: "milliseconds", 1e6: "microseconds", 1e9: "nanoseconds"}
+        hints = (
+            f": divide {unit} by {factor:,.0f}"
+            for factor, unit in units.items()
+            if EARLIEST <= line.ended / factor < LATEST
+        )
+        raise ValueError(f"ended {line.ended:.0f} is not in seconds since 1970{next(hints, '')}")
+    if line.kind not in REGISTERS and line.kind not in SETS:
+        raise ValueError(f"kind {line.kind!r} is none of {', '.join(REGISTERS + SETS)}")
+    if line.value is ... and line.kind not in READS:
+        raise ValueError(f"the {line.kind} has no key `value`")

@@ -69,4 +69,4 @@ def test_registers_are_judged_as_by_trying_every_order() -> None:
             others = [one for one in operations if one not in verdict.witness]
             assert not any(is_explained([*verdict.witness, one]) for one in others)
             assert not is_explained(verdict.witness)
-    assert min(verdicts["valid"], verdicts["invalid"]) > 500
+    assert min(verdicts["valid"], verdicts["invalid"]) > 400

@@ -125,10 +125,9 @@ def test_sets_keep_what_was_added() -> None:
     ("changed", "said"),
     [
         ({"ended": 0}, "it ended before it began"),
-        ({"ended": "2"}, "unsupported operand"),
+        ({"ended": "2"}, "Expected `float`, got `str` - at `..ended`"),
         ({"result": "OK"}, "result 'OK' is none of"),
         ({"kind": "swap"}, "the value of a swap"),
-        ({"key": "x"}, "unexpected keyword argument 'key'"),
     ],
 )
 def test_a_line_that_is_refused(changed: dict[str, object], said: str) -> None:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
@@ -15,6 +16,7 @@ from faultline.control.runs.seconds import PERCENTILES, percentiles
 from faultline.faults.recorded_faults import history
 from faultline.history.judges import judge
 from faultline.history.operation import OK, Operation, read
+from faultline.history.verdict import Verdict
 from provision.build.cache import version
 from provision.connect.hosts import Hosts, divided
 from provision.exit_codes import UsageError
@@ -25,6 +27,10 @@ from provision.text_file import read_text
 Row = dict[str, float | None]
 #: An operation that took more seconds is an event, if it is among the SHOWN longest.
 LONG_SECONDS, SHOWN = 0.2, 20
+#: A fault that began this many seconds after the last operation belongs to another test.
+LATER_SECONDS = 60.0
+#: Most rows of samples.csv.
+ROWS = 3600
 
 
 class Recorded(TypedDict):
@@ -35,24 +41,46 @@ class Recorded(TypedDict):
     verdict: str
     reason: str
     witness: list[dict[str, Any]]
+    evidence: dict[str, Any]
 
 
 def record_history(inventory: Inventory, file: Path, listener: Listener) -> Result[Recorded]:
     """Return the verdict, which fails nothing."""
     operations = _operations(file)
-    start = min(operation.began for operation in operations)
-    end = max(operation.ended for operation in operations)
-    verdict = judge(operations)
-    events = client_events(operations, verdict.witness)
+    start, end = _span(operations)
     with Hosts(inventory) as hosts:
-        faults, failed = divided(
+        found, failed = divided(
             hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
         )
     missing = {host: str(error) for host, error in failed.items()}
-    for found in faults.values():
-        events += [of_fault(fault, end) for fault in found if fault["began"] <= end]
+    faults = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
+    gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
+    verdict = judge(operations, faults=faults, gaps=gaps)
+    path = keep_history(inventory, file.stem, operations, verdict, {}, missing)
+    for host, reason in missing.items():
+        listener.warn(f"the faults of {host} are missing: {reason}")
+    answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
+    return Result(answer, [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"])
+
+
+def keep_history(
+    inventory: Inventory,
+    name: str,
+    operations: Sequence[Operation],
+    verdict: Verdict,
+    logs: Mapping[str, str],
+    missing: Mapping[str, str] | None = None,
+) -> Path:
+    """Write a run with the faults that the verdict knows, and return its folder. Raises RunError.
+
+    ``logs``: {file name: text}. ``missing``: {host: why its faults are not known}.
+    """
+    start, end = _span(operations)
+    events = client_events(operations, verdict.witness)
+    events += [of_fault(dict(one), end) for one in verdict.given.faults if one["began"] <= end]
+    events.sort(key=lambda event: float(event["at"]))
     facts = {
-        "name": file.stem,
+        "name": name,
         "kind": "history",
         "start": start,
         "end": end,
@@ -60,40 +88,41 @@ def record_history(inventory: Inventory, file: Path, listener: Listener) -> Resu
         "inputs": len(operations),
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
-        "missing": missing,
+        "missing": missing or {},
+        "given": vars(verdict.given),
         "versions": {"faultline": version()},
     }
-    events.sort(key=lambda event: float(event["at"]))
     files = {
+        **logs,
         HISTORY: "".join(f"{operation.line()}\n" for operation in operations),
         "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in events),
         "samples.csv": csv_text([*seconds(operations, start, end)]),
         VERDICT: json.dumps(verdict.as_json(), indent=1),
     }
-    path = RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
-    for host, reason in missing.items():
-        listener.warn(f"the faults of {host} are missing: {reason}")
-    answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
-    return Result(answer, [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"])
+    return RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
+
+
+def _span(operations: Sequence[Operation]) -> tuple[float, float]:
+    start = min((operation.began for operation in operations), default=time.time())
+    return start, max((operation.ended for operation in operations), default=start)
 
 
 def _operations(file: Path) -> list[Operation]:
     """Read a file. Raises UsageError."""
     try:
-        operations = read(read_text(file), str(file))
+        operations = read(read_text(file), str(file), strict=True)
     except OSError as error:
         raise UsageError(f"{file}: {error.strerror}") from None
     if not operations:
         raise UsageError(f"{file} has no operation")
-    if operations[0].began < 1e9:
-        raise UsageError(f"{file} is the history of a chaos run, which is a run already")
     return operations
 
 
 def seconds(operations: Sequence[Operation], start: float, end: float) -> Iterator[Row]:
     """Yield the rows of samples.csv: for each second its end, the rates of operations that ended
-    with and without an answer, and their latencies. All are equally long, so not quite a second."""
-    number = max(1, round(end - start))
+    with and without an answer, and their latencies. All are equally long, so not quite a second.
+    A history of more than ROWS seconds has longer ones."""
+    number = min(ROWS, max(1, round(end - start)))
     length = max(0.001, (end - start) / number)
     ended: list[list[Operation]] = [[] for _ in range(number)]
     for operation in operations:

@@ -1,0 +1,141 @@
+"""The evidence of a verdict: how many operations had an answer, by client and by fault. Pure."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from faultline.history.operation import FAIL, OK, READS, Operation, shortened
+
+#: A fault on one host, with the keys of `fab faults`: began, ended, host, target and text.
+Fault = Mapping[str, Any]
+#: Most clients, and most faults, that the table shows.
+ROWS = 6
+
+
+class Tally(NamedTuple):
+    """Numbers of operations. A refused one is a change that certainly had no effect."""
+
+    answered: int = 0
+    refused: int = 0
+    unanswered: int = 0
+
+
+class During(NamedTuple):
+    """The operations that began during a fault.
+
+    For a fault that is over at once, such as a kill, these are all until the next fault.
+    """
+
+    text: str
+    began: float
+    ended: float | None
+    tally: Tally
+
+
+@dataclass(frozen=True)
+class Circumstances:
+    """All that a judge knows besides the operations. A run stores it, to be judged again.
+
+    ``clients`` must appear in the history. Each of ``gaps`` says what was not recorded.
+    """
+
+    faults: Sequence[Fault] = ()
+    clients: Sequence[str] = ()
+    gaps: Sequence[str] = ()
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """``faults`` are in the order of their begins. ``notes`` say what a verdict let pass."""
+
+    clients: Mapping[str, Tally]
+    faults: Sequence[During]
+    notes: Sequence[str] = ()
+
+    @property
+    def total(self) -> Tally:
+        return _sum(self.clients.values())
+
+    def lines(self, zero: float) -> list[str]:
+        """Return a table and the notes, with times in seconds since ``zero``."""
+        faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
+        rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
+        cells = [(Tally._fields, "")] if rows else []
+        cells += [(tuple(f"{number:,}" for number in tally), name) for name, tally in rows]
+        table = ["{:>10} {:>9} {:>11}  {}".format(*row, name).rstrip() for row, name in cells]
+        return [*table, *(f"note: {note}" for note in self.notes)]
+
+    def as_json(self) -> dict[str, Any]:
+        return {
+            **self.total._asdict(),
+            "clients": {name: tally._asdict() for name, tally in self.clients.items()},
+            "faults": [
+                {"text": text, "began": began, "ended": ended, **tally._asdict()}
+                for text, began, ended, tally in self.faults
+            ],
+            "notes": list(self.notes),
+        }
+
+
+def _sum(tallies: Iterable[Tally]) -> Tally:
+    return Tally(*map(sum, zip(*tallies, strict=True)))
+
+
+def _title(fault: During, zero: float) -> str:
+    began, text = f"{fault.began - zero:.1f}", shortened(fault.text)
+    if fault.ended == fault.began:
+        return f"after {text}, at {began} s"
+    if fault.ended is None:
+        return f"during {text}, from {began} s"
+    return f"during {text}, {began} to {fault.ended - zero:.1f} s"
+
+
+def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tally]]:
+    """Return the ROWS rows with the fewest answers, in their order, and a sum of the others."""
+    if len(rows) <= ROWS + 1:
+        return list(rows)
+    places = sorted(range(len(rows)), key=lambda place: rows[place][1].answered)
+    rest = f"{len(rows) - ROWS:,} more {unit}", _sum(rows[place][1] for place in places[ROWS:])
+    return [*(rows[place] for place in sorted(places[:ROWS])), rest]
+
+
+def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
+    """Count the operations. Faults that ended before the first of them are left out."""
+    counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
+    counts.update((client, [0, 0, 0]) for client in given.clients)
+    begins: tuple[list[float], ...] = [], [], []
+    for one in history:
+        is_refused = one.result == FAIL and one.kind not in READS
+        column = 0 if one.result == OK else 1 if is_refused else 2
+        counts[one.process][column] += 1
+        begins[column].append(one.began)
+    for times in begins:
+        times.sort()
+    start = min((times[0] for times in begins if times), default=-math.inf)
+    spans = [span for span in _spans(given.faults) if span.ended is None or span.ended >= start]
+    starts = [*(span.began for span in spans), math.inf]
+    faults = []
+    for span in spans:
+        until = math.inf if span.ended is None else span.ended
+        if until == span.began:
+            until = starts[bisect_left(starts, math.nextafter(until, math.inf))]
+        numbers = (bisect_left(times, until) - bisect_left(times, span.began) for times in begins)
+        faults.append(span._replace(tally=Tally(*numbers)))
+    return Evidence({name: Tally(*counts[name]) for name in sorted(counts)}, faults)
+
+
+def _spans(faults: Sequence[Fault]) -> Iterator[During]:
+    """Yield the faults by their begins. A partition is one fault, though each host lists it."""
+    parts: dict[object, list[Fault]] = defaultdict(list)
+    for place, fault in enumerate(sorted(faults, key=lambda fault: fault["began"])):
+        parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
+    for key, (first, *others) in parts.items():
+        where = () if key == first["target"] else (first["host"], first["target"])
+        ends = [fault["ended"] for fault in (first, *others)]
+        text = " ".join(filter(None, (*where, first["text"])))
+        yield During(text, first["began"], None if None in ends else max(ends), Tally())
