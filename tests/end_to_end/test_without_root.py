@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -31,6 +32,18 @@ exec "${{@:2}}" su -w "$packages" - "$0" -c "$1"
 #: The words before a command whose / is not the machine's: the kernel then refuses namespaces.
 ELSEWHERE = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
 CLONE = "répertoire"
+#: A program that prints who and where it is, and listens on a port below 1024.
+WHO = """
+[cluster]
+name = "who"
+counting = false
+
+[[programs]]
+name = "who"
+command = '''sh -c 'echo $(id -u; id -g; id -un; hostname; getent -s files hosts h1)
+    exec python3 -m http.server 80' '''
+ready = "tcp:80"
+"""
 
 
 class Student:
@@ -113,6 +126,19 @@ def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
     left = {path.name for path in (student.home / ".local/share/faultline").glob("*/*/*")}
     assert left == {"faultline-corpora"}
     assert os.listdir(student.home / CLONE / "runs")  # these are the user's
+
+
+def test_a_program_sees_the_user_and_its_host(student: Student) -> None:
+    (student.home / CLONE / "who.toml").write_text(WHO)
+    fab = "export FAULTLINE_INVENTORY=who.toml PATH=$PWD/.venv/bin:$PATH; fab"
+    user = pwd.getpwnam(student.name)
+    try:
+        student.types(f"{fab} provision")
+        printed = student.types(f"{fab} logs --host h2 --process who")
+        assert f"{user.pw_uid} {user.pw_gid} {student.name} h2 198.18.0.1 h1" in printed
+        assert student.types(f"{fab} exec --host h3 hostname") == "h3\n"
+    finally:
+        student.types(f"{fab} destroy --yes")
 
 
 def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:

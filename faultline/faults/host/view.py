@@ -59,7 +59,8 @@ def _change_view(settings: dict[str, str], hosts: dict[str, str]) -> None:
                 _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
         if "sockets" in settings and os.path.isdir(SOCKETS):
             with _otherwise(f"shares {SOCKETS}"):
-                os.makedirs(settings["sockets"], exist_ok=True)
+                with suppress(FileExistsError):
+                    os.mkdir(settings["sockets"])
                 os.chmod(settings["sockets"], 0o1777)  # noqa: S103 - as /tmp
                 _mount(settings["sockets"], SOCKETS, MS_BIND)
         if user:

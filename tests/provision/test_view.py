@@ -1,0 +1,108 @@
+"""What a program sees on its host: names, user, shared memory."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pytest
+
+import faultline
+from faultline.faults.host import view
+from tests.machine import require_root, skip
+from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+
+pytestmark = pytest.mark.cluster
+
+#: PostgreSQL with its default port and socket folder, which are the same on each host.
+POSTGRES = """
+set -e
+PATH=$(echo /usr/lib/postgresql/*/bin | tr ' ' :):$PATH
+[ -d db ] || initdb --no-sync -U me -A trust db
+exec postgres -D db -h "$1"
+"""
+KINDS: dict[str, Callable[..., Any]] = {"netns": netns_cluster, "ssh": ssh_cluster}
+
+
+def provision(cluster: TestCluster) -> None:
+    cluster.edit(lambda document: document["cluster"].update(counting=False))
+    cluster.fab("provision")
+
+
+def test_each_host_has_its_name_and_the_machine_keeps_its_own(tmp_path: Path) -> None:
+    before = socket.gethostname(), Path("/etc/hosts").read_bytes()
+    ask = "echo $(hostname; getent -s files hosts h2)"
+    with TemporaryDirectory(dir="/dev/shm") as memory, TemporaryDirectory(dir="/tmp") as files:
+        for folder in (memory, files):
+            Path(folder).chmod(0o777)
+        command = f"sh -c '{ask} | tee {memory}/{{host}} >{files}/{{host}}; exec sleep 9999'"
+        with netns_cluster(tmp_path, 2, programs=[{"name": "who", "command": command}]) as cluster:
+            provision(cluster)
+            # Expect the program to have reached the folders that its command names
+            for host in ("h1", "h2"):
+                for path in (Path(memory, host), Path(files, host)):
+                    poll(lambda path=path: path.exists() and path.read_text())
+                    assert path.read_text() == f"{host} 198.18.0.2 h2\n"
+            assert cluster.json("exec", "--host", "h1", ask)["output"] == "h1 198.18.0.2 h2\n"
+            with faultline.Cluster(cluster.path).connection("h2") as connection:
+                assert connection.run("hostname", hide=True, in_stream=False).stdout == "h2\n"
+            assert (socket.gethostname(), Path("/etc/hosts").read_bytes()) == before
+
+
+def shared_memory() -> set[tuple[str, int]]:
+    """Return this machine's System V segments and PostgreSQL's files in /dev/shm, with owners."""
+    rows = [line.split() for line in Path("/proc/sysvipc/shm").read_text().splitlines()[1:]]
+    found = {(row[1], int(row[7])) for row in rows}
+    for path in Path("/dev/shm").glob("PostgreSQL.*"):
+        with suppress(FileNotFoundError):
+            found.add((path.name, path.stat().st_uid))
+    return found
+
+
+@pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("kind", KINDS)
+def test_postgresql_runs_twice_and_leaves_no_shared_memory(tmp_path: Path, kind: str) -> None:
+    if not Path(view.SOCKETS).is_dir():
+        skip(f"needs PostgreSQL, with {view.SOCKETS}")
+    (tmp_path / "pg.sh").write_text(POSTGRES)
+    programs = [{"name": "pg", "command": "sh pg.sh {address}", "ready": "tcp:5432"}]
+    earlier = shared_memory()
+    with KINDS[kind](tmp_path, 2, programs=programs) as cluster:
+        provision(cluster)
+        uid = (cluster.folder("h1") / "programs/pg").stat().st_uid
+        for words in (("kill", "--host", "h1"), ("restart", "--empty"), ("destroy", "--yes")):
+            cluster.fab(*words)
+            assert [name for name, owner in shared_memory() - earlier if owner == uid] == []
+
+
+def run(before: list[str], settings: list[str], command: str) -> subprocess.CompletedProcess[str]:
+    """Run a command with the module as standard input: another user may not read the checkout."""
+    return subprocess.run(
+        [*before, "/usr/bin/python3", "-IS", "-", *settings, "--", "sh", "-c", command],
+        input=Path(view.__file__).read_text(),
+        cwd="/",
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+
+
+def test_a_program_starts_where_namespaces_are_refused() -> None:
+    require_root()
+    done = run(["setpriv", "--bounding-set=-sys_admin"], ["name=h1", "memory", "user"], "hostname")
+    assert done.stdout == f"{socket.gethostname()}\n"
+    assert "this program shares this machine's name and shared memory" in done.stderr
+
+
+def test_a_user_without_an_entry_in_passwd_gets_one() -> None:
+    require_root()
+    user = ["setpriv", "--reuid=54321", "--regid=54322", "--clear-groups", "unshare", "-r"]
+    if subprocess.run([*user, "true"], check=False).returncode:
+        pytest.skip("this machine allows no user namespaces")
+    done = run(user, ["user"], "echo $(id -u; id -g; id -un)")
+    assert (done.stdout, done.stderr) == ("54321 54322 user54321\n", "")
