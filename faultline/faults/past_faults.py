@@ -1,36 +1,52 @@
-"""`fab faults`: the faults of the last minutes, also those that have ended."""
+"""`fab faults`: the faults of the last minutes, also those that have ended, and programs' exits."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable
-from itertools import chain
 from typing import Any, TypedDict
 
-from faultline.faults.recorded_faults import history
+from faultline.faults.recorded_faults import Exit, exits, history
 from provision.connect.hosts import Hosts, divided
-from provision.inventory.model import Inventory
+from provision.inventory.model import Host, Inventory
 from provision.result import Listener, Result, reasons
 
 
 class Faults(TypedDict):
     faults: list[dict[str, Any]]
+    exits: list[Exit]
     errors: dict[str, str]
 
 
 def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[Faults]:
     since = time.time() - seconds
     with Hosts(inventory) as hosts:
-        by_host, failed = divided(
-            hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), since))
-        )
+
+        def read(host: Host) -> tuple[list[dict[str, Any]], list[Exit]]:
+            place = hosts.connector(host), inventory.folder(host)
+            return history(*place, since), exits(*place, since)
+
+        by_host, failed = divided(hosts.each(read))
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     for name, reason in errors.items():
         listener.warn(f"{name}: {reason}")
-    found = sorted(chain(*by_host.values()), key=lambda fault: float(fault["began"]))
-    texts = lines(found, lambda at: time.strftime("%H:%M:%S", time.localtime(at)))
+    found = sorted((f for of, _ in by_host.values() for f in of), key=lambda f: float(f["began"]))
+    ended = sorted((e for _, of in by_host.values() for e in of), key=lambda e: e["at"])
     none = [f"no fault in the last {seconds:g} s{' on the hosts that answer' if errors else ''}"]
-    return Result(Faults(faults=found, errors=errors), texts or none, reasons(errors))
+    texts = [*(lines(found, _time_of_day) or none), *exit_lines(ended, _time_of_day)]
+    return Result(Faults(faults=found, exits=ended, errors=errors), texts, reasons(errors))
+
+
+def _time_of_day(at: float) -> str:
+    return time.strftime("%H:%M:%S", time.localtime(at))
+
+
+def exit_lines(ended: Iterable[Exit], clock: Callable[[float], str]) -> list[str]:
+    """Describe exits, a line each. `clock` formats seconds since the epoch."""
+    return [
+        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']}; no fault caused that"
+        for one in ended
+    ]
 
 
 def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> list[str]:

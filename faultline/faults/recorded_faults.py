@@ -1,8 +1,10 @@
-"""The faults that a host has recorded. Every job's end needs them, so little is imported here."""
+"""The faults and exits that a host has recorded. Every job's end needs this: it imports little."""
 
 from __future__ import annotations
 
-from typing import Any
+import json
+from contextlib import suppress
+from typing import Any, TypedDict
 
 from faultline.faults.host.history import since as faults_since
 from provision.connect.contract import Connector
@@ -11,13 +13,35 @@ from provision.connect.contract import Connector
 ANSWER_SECONDS = 60.0
 
 
+class Exit(TypedDict):
+    """An end of a user's program that no fault or other command caused."""
+
+    host: str
+    process: str
+    at: float  # seconds since the epoch
+    text: str  # "exited with status 70", "ended by SIGSEGV"
+
+
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were in force on a host at ``since``, seconds since the epoch, or later.
 
     {"id", "fault", "host", "target", "text", "began", "ended"}, as in faults/host/history.py; []
     for a host without a history. Raises ConnectorError.
     """
-    # As `python -m faults.host history`, but without the start of Python, which takes longest.
-    command = f"cd {folder}/run && cat faults.history.1 faults.history 2>/dev/null || :"
-    lines = connector.run(command, timeout=ANSWER_SECONDS).stdout
+    lines = _read(connector, folder, "faults")
     return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
+
+
+def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
+    """List the exits on a host at ``since`` or later, oldest first. Raises ConnectorError."""
+    found: list[Exit] = []
+    for line in _read(connector, folder, "exits").splitlines():
+        with suppress(ValueError):  # a full disk may have cut the line short
+            found.append({"host": connector.host.name} | json.loads(line))
+    return [one for one in found if one["at"] >= since]
+
+
+def _read(connector: Connector, folder: str, name: str) -> str:
+    # As `python -m faults.host history`, but without the start of Python, which takes longest.
+    command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
+    return connector.run(command, timeout=ANSWER_SECONDS).stdout

@@ -44,6 +44,11 @@ class Target:
         return "worker" if self.name.startswith("worker-") else self.name
 
     @property
+    def is_own(self) -> bool:
+        """True for a program of the user's own."""
+        return any(program.name == self.name for program in self.inventory.programs)
+
+    @property
     def group(self) -> str:
         """The control group of the process, which can limit its CPU time."""
         return f"{self.inventory.cluster.name}/{self.host.name}/{self.name}"
@@ -76,10 +81,9 @@ class Target:
     def signal(self, name: str, process: str) -> str:
         """Return a shell command that sends STOP, CONT or KILL to a `process`, PID START.
 
-        The user's own programs may have children, which get it too.
+        All processes of a user's own program get it.
         """
-        is_own = any(program.name == self.name for program in self.inventory.programs)
-        group = " --group" if is_own else ""
+        group = " --group" if self.is_own else ""
         return f"{self.tool('faults.host', 'signal')} {name} {process}{group}"
 
 

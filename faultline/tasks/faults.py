@@ -413,7 +413,7 @@ class FaultCommands(Commands):
         *,
         last: Annotated[Duration, "how long ago they may have ended: 90, 20m (default: 1h)"] = None,
     ) -> "Result[Faults]":
-        """List the latest faults with their begin and end.
+        """List the latest faults, and exits of your programs that no fault caused.
 
         Exit code 1: a host does not answer.
 

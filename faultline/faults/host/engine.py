@@ -194,8 +194,11 @@ def _note(records: Records, record: Record, *, ended: float | None) -> None:
 
 def _run(command: str, before: str) -> str:
     """Run a shell command, and return its output. Raises FaultCommandError."""
-    if (output := own_modules.run(command, before)) is not None:
-        return output
+    try:
+        if (output := own_modules.run(command, before)) is not None:
+            return output
+    except OSError as error:
+        raise FaultCommandError(str(error)) from None
     with subprocess.Popen(
         ["sh", "-c", command],
         env={"PATH": PATH, "LANG": "C.UTF-8", "FAULT_BEFORE": before},

@@ -2,7 +2,7 @@
 
 `<data>/run/faults.history` belongs to root alone. A fault has a line when it begins and one when it
 ends, each with all its fields. The file is not flushed to disk, and errors in writing it are
-ignored.
+ignored. `exits.history` beside it has a line for each exit that no fault caused (keeper.py).
 """
 
 from __future__ import annotations
@@ -23,13 +23,21 @@ def add(records: Path, fault: dict[str, Any]) -> None:
     `fault` is {"id", "fault", "target", "text", "began", "ended"}, with times in seconds since the
     epoch, and None as the end of one in force. One that is over at once ends when it begins.
     """
-    path, earlier = _files(records)
+    _append(*_files(records), fault)
+
+
+def add_exit(records: Path, exit_: dict[str, Any]) -> None:
+    """Note that a program has ended by itself: {"process", "at", "text"}."""
+    _append(*_files(records, "exits"), exit_)
+
+
+def _append(path: Path, earlier: Path, entry: dict[str, Any]) -> None:
     with suppress(OSError):
         if path.exists() and path.stat().st_size >= LARGEST:
             path.replace(earlier)
         file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         try:
-            os.write(file, json.dumps(fault).encode() + b"\n")
+            os.write(file, json.dumps(entry).encode() + b"\n")
         finally:
             os.close(file)
 
@@ -66,6 +74,6 @@ def since(lines: str, start: float) -> list[dict[str, Any]]:
     return sorted(in_force, key=lambda fault: float(fault["began"]))
 
 
-def _files(records: Path) -> tuple[Path, Path]:
+def _files(records: Path, name: str = "faults") -> tuple[Path, Path]:
     """Return the paths of the current file, and of the earlier one."""
-    return records.with_name("faults.history"), records.with_name("faults.history.1")
+    return records.with_name(f"{name}.history"), records.with_name(f"{name}.history.1")

@@ -18,7 +18,10 @@ PLAIN = re.compile(r"[\w./:,+-]+")
 
 
 def run(command: str, before: str) -> str | None:
-    """Return the output of a command; None if a shell has to run it."""
+    """Return the output of a command; None if a shell has to run it.
+
+    Raises OSError if the module ends by `sys.exit(MESSAGE)`: that failure is final.
+    """
     if command == ":":
         return ""
     if not (arguments := words(command, before)):
@@ -28,6 +31,8 @@ def run(command: str, before: str) -> str | None:
         with redirect_stdout(output), redirect_stderr(io.StringIO()):
             main(arguments)
     except SystemExit as end:
+        if isinstance(end.code, str):
+            raise OSError(end.code) from None
         return None if end.code else output.getvalue()
     except Exception:
         return None

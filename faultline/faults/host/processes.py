@@ -23,7 +23,7 @@ def state(pid: int) -> tuple[str, int]:
     ("X", 0) when there is no such process.
     """
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
+        stat = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except OSError:
         return "X", 0
     # The second field is the program's name in parentheses, which may contain anything.
@@ -36,34 +36,19 @@ def alive(pid: int, start: int) -> bool:
     return letter not in GONE and started == start
 
 
-def send(number: signal.Signals, pid: int, start: int, *, to_group: bool = False) -> bool:
-    """Signal exactly that process; False when it is gone, or its id is another's now.
-
-    With ``to_group`` it leads a process group, and all of that gets the signal.
-
-    For STOP and KILL waits until the process has stopped, or is gone. Raises TimeoutError.
-    STOP is sent until one stays pending, so that the loop that slows workers by signals
-    (cgroups/slowing.py) does not continue the process.
-    """
+def post(number: signal.Signals, pid: int, start: int) -> bool:
+    """Signal exactly that process; False when it is gone, or its id is another's now."""
     try:
         handle = os.pidfd_open(pid)
     except (AttributeError, OSError):  # also if the process is gone
         handle = None
-    deadline, is_pending = time.monotonic() + EFFECT_SECONDS, False
     try:
-        if not alive(pid, start):
+        if state(pid)[1] != start:
             return False
-        _signal(handle, pid, number, to_group)
-        while number in (signal.SIGSTOP, signal.SIGKILL) and alive(pid, start):
-            if number == signal.SIGSTOP:
-                # Twice in a row: that loop may have been about to continue it.
-                was_pending, is_pending = is_pending, _stop_pending(pid)
-                if was_pending and is_pending:
-                    break
-                _signal(handle, pid, number, to_group)
-            if time.monotonic() > deadline:
-                raise TimeoutError(f"{number.name} had no effect on process {pid}")
-            time.sleep(POLL_SECONDS)
+        if handle is None:
+            os.kill(pid, number)
+        else:
+            signal.pidfd_send_signal(handle, number)
     except ProcessLookupError:
         return False
     finally:
@@ -72,21 +57,32 @@ def send(number: signal.Signals, pid: int, start: int, *, to_group: bool = False
     return True
 
 
-def _signal(handle: int | None, pid: int, number: signal.Signals, to_group: bool) -> None:
-    # The group keeps its leader's id from reuse, and has been checked just before.
-    if to_group:
-        os.killpg(pid, number)
-    elif handle is None:
-        os.kill(pid, number)
-    else:
-        signal.pidfd_send_signal(handle, number)
+def send(number: signal.Signals, pid: int, start: int) -> bool:
+    """As `post`, but for STOP and KILL wait until the process has stopped, or is gone.
+
+    STOP is sent until one stays pending, so that the loop that slows workers by signals
+    (cgroups/slowing.py) does not continue the process. Raises TimeoutError.
+    """
+    if not (alive(pid, start) and post(number, pid, start)):
+        return False
+    deadline, is_pending = time.monotonic() + EFFECT_SECONDS, False
+    while number in (signal.SIGSTOP, signal.SIGKILL) and alive(pid, start):
+        if number == signal.SIGSTOP:
+            # Twice in a row: that loop may have been about to continue it.
+            letter, was_pending = state(pid)[0], is_pending
+            is_pending = letter == "t" or (letter == "T" and has_stop_pending(pid))  # t: a debugger
+            if was_pending and is_pending:
+                break
+            post(number, pid, start)
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{number.name} had no effect on process {pid}")
+        time.sleep(POLL_SECONDS)
+    return True
 
 
-def _stop_pending(pid: int) -> bool:
-    """Return True if a process has stopped with another SIGSTOP pending, or is in a debugger."""
+def has_stop_pending(pid: int) -> bool:
     try:
-        status = Path(f"/proc/{pid}/status").read_text()
+        status = Path(f"/proc/{pid}/status").read_bytes()
     except OSError:
         return False
-    state, pending = (status.partition(f"\n{key}:")[2].split()[0] for key in ("State", "ShdPnd"))
-    return state == "t" or (state == "T" and bool(int(pending, 16) >> signal.SIGSTOP - 1 & 1))
+    return bool(int(status.partition(b"\nShdPnd:")[2].split()[0], 16) >> signal.SIGSTOP - 1 & 1)

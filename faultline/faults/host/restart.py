@@ -9,29 +9,19 @@ emptied. Their owner does that: root follows no path there.
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
 import sys
-import time
-from contextlib import suppress
 from glob import glob
 
-from . import supervised
-
-POLL_SECONDS = 0.01
+from . import halt, supervised
 
 
 def main(data: str, *words: str) -> int:
     names = [word for word in words if word != "--empty"]
     for name in names:
-        process = supervised.find(data, name)
-        supervised.call(data, "stopProcess", name, False)
-        if process and "--empty" in words:  # without data, a node need not look for a successor
-            with suppress(ProcessLookupError):
-                os.killpg(process, signal.SIGKILL)
-    for name in names:
-        while b">STOPPING<" in supervised.call(data, "getProcessInfo", name):
-            time.sleep(POLL_SECONDS)
+        halt.begin(data, name)
+    for name in names:  # without data, a node need not look for a successor
+        halt.finish(data, name, 0 if "--empty" in words else halt.PATIENCE_SECONDS)
     for name in names if "--empty" in words else ():
         for log in glob(f"{data}/log/{name}.log*"):
             os.unlink(log)
@@ -52,4 +42,7 @@ def main(data: str, *words: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    try:
+        sys.exit(main(*sys.argv[1:]))
+    except OSError as error:
+        sys.exit(str(error))

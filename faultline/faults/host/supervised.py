@@ -8,11 +8,13 @@ from __future__ import annotations
 import re
 import socket
 
+from . import family
+
 ANSWER_SECONDS = 30.0
 
 
 def process(data: str, name: str) -> int:
-    """Return the id of a program's process; `name` is as for supervisorctl: workers:worker-0.
+    """Return the id of a program's main process; `name` is as for supervisorctl: workers:worker-0.
 
     Raises OSError if the program does not run, or supervisord does not answer.
     """
@@ -22,10 +24,10 @@ def process(data: str, name: str) -> int:
 
 
 def find(data: str, name: str) -> int:
-    """Return the id of a program's process, 0 if it does not run. Raises OSError as `process`."""
+    """Return the id of a program's main process, 0 if it does not run. Raises OSError."""
     answer = call(data, "getProcessInfo", name)
     found = re.search(rb"<name>pid</name>\s*<value><int>(\d+)</int>", answer)
-    return int(found[1]) if found else 0
+    return family.main_process(int(found[1])) if found else 0
 
 
 def call(data: str, method: str, name: str, *flags: bool) -> bytes:

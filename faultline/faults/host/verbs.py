@@ -10,8 +10,8 @@
     python -m faults.host identify NAME --data FOLDER     # the same, of a supervised program
     python -m faults.host signal STOP|CONT|KILL PID START [--group]
 
-Signalling a process that is gone does nothing, except that STOP and KILL fail. With --group the
-process is the leader of a group, and all of it gets the signal.
+Signalling a process that is gone does nothing, except that STOP and KILL fail. With --group all
+processes of its program get the signal (family.py).
 Exit codes: 0 done, 1 a command of the fault failed, 2 wrong usage.
 """
 
@@ -21,13 +21,15 @@ import json
 import signal
 import sys
 
-from . import engine, history, processes
+from . import engine, family, history, processes
 from .engine import FaultCommandError, FaultRequest
 
 
 def main(arguments: list[str]) -> int:
     try:
         return run(arguments)
+    except TimeoutError as error:
+        sys.exit(str(error))  # a second try would only wait again (own_modules.py)
     except (FaultCommandError, OSError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
@@ -85,8 +87,8 @@ def begin(data: str) -> int:
     return 0
 
 
-def send(number: signal.Signals, pid: int, start: int, to_group: bool) -> int:
-    if processes.send(number, pid, start, to_group=to_group) or number == signal.SIGCONT:
+def send(number: signal.Signals, pid: int, start: int, to_all: bool) -> int:
+    if (family if to_all else processes).send(number, pid, start) or number == signal.SIGCONT:
         return 0
     sys.stderr.write(f"process {pid} ended before it could be signalled: run it again\n")
     return 1

@@ -4,9 +4,10 @@
 
 Such a process has the folder's supervisord in its environment. Or it works inside the folder, and
 names the folder on its command line or runs as one of the users without a terminal: a person's
-shell does none of this. supervisord gets SIGTERM first and ends its programs; the rest get SIGTERM,
-then SIGKILL. Redis has minutes to save its data. With --now all get SIGKILL at once. Standard
-library only. Exit codes: 0 no process is left, 1 a process does not die.
+shell does none of this. Or it descends from the keeper of a program (faults/host/keeper.py).
+supervisord gets SIGTERM first and ends its programs; the rest get SIGTERM, then SIGKILL. Redis has
+minutes to save its data. With --now all get SIGKILL at once. Standard library only. Exit codes: 0
+no process is left, 1 a process does not die.
 """
 
 import contextlib
@@ -14,6 +15,7 @@ import os
 import signal
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 SUPERVISORD_SECONDS, REDIS_SECONDS = 250, 240
@@ -24,10 +26,13 @@ POLL_SECONDS = 0.02
 
 def processes(folder: str, uids: set[int]) -> dict[int, str]:
     """Return the command lines of the folder's processes by process id."""
-    commands = {}
+    commands, children = {}, defaultdict(list)
     for name in filter(str.isdigit, os.listdir("/proc")):
         with contextlib.suppress(OSError):
             command, owner = read(name, "cmdline"), os.stat(f"/proc/{name}")
+            state, parent, _, _, terminal, *_ = read(name, "stat").rpartition(")")[2].split()
+            if state != "Z":
+                children[int(parent)].append((int(name), command))
             is_named = f"{folder}/" in command
             if is_named and command.split()[1:5] == ["-I", "-m", "cgroups", "exec"]:
                 commands[int(name)] = command  # out of sight while it changes its user
@@ -37,12 +42,21 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
                 if owner.st_uid not in uids:
                     is_ours = is_inside and is_named
                 elif is_inside:
-                    is_ours = is_named or read(name, "stat").rpartition(")")[2].split()[4] == "0"
+                    is_ours = is_named or terminal == "0"
                 else:
                     is_ours = f"SUPERVISOR_SERVER_URL=unix://{folder}/" in read(name, "environ")
             if is_ours:
                 commands[int(name)] = command
+    parents = [pid for pid, command in commands.items() if is_keeper(command)]
+    while parents:
+        for pid, command in children.pop(parents.pop(), ()):
+            commands[pid] = command
+            parents.append(pid)
     return commands
+
+
+def is_keeper(command: str) -> bool:
+    return command.split()[1:4] == ["-I", "-m", "faults.host.keeper"]
 
 
 def works_inside(pid: str, folder: str) -> bool:
@@ -106,7 +120,10 @@ def main(folder: str, uids: set[int], now: bool) -> int:
         # supervisord first: otherwise it restarts programs that are killed before it.
         supervisors = [pid for pid, command in remaining.items() if "supervisord" in command]
         send(supervisors, signal.SIGKILL)
-        send(remaining, signal.SIGKILL)
+        # A keeper kills its program and ends last: without it, a process forked now would escape.
+        keepers = {pid for pid, command in remaining.items() if is_keeper(command)}
+        send(keepers, signal.SIGUSR1, signal.SIGCONT)
+        send(remaining.keys() - keepers, signal.SIGKILL)
         time.sleep(POLL_SECONDS)
     return 0
 

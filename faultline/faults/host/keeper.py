@@ -1,0 +1,182 @@
+"""The parent of a user's program: no process of the program escapes it, or outlives it.
+
+    python -m faults.host.keeper FOLDER GROUP -- COMMAND...
+
+supervisord starts the keeper as root, and the keeper starts the command. As a child subreaper
+(prctl(2)) it adopts the program's orphans, so faults find them (family.py). When the main process
+ends, the keeper kills all others, and then ends with the same status. It records that exit, unless
+one of these signals has asked for it:
+
+    SIGTERM   all processes get SIGTERM, and SIGKILL after STOP_SECONDS
+    SIGUSR1   all processes get SIGKILL
+
+SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are passed to the main process.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import resource
+import signal
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NoReturn
+
+from cgroups.detect import hierarchy
+from cgroups.hierarchy import GroupError
+
+from . import family, history
+from .family import KILL_PROGRAM, STOP_SECONDS, Family
+
+PR_SET_CHILD_SUBREAPER = 36
+PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
+REQUESTS = {signal.SIGTERM, KILL_PROGRAM}
+AWAITED = {signal.SIGCHLD, *REQUESTS, *PASSED}
+FOREGROUND = "a program must stay in the foreground: no daemon mode, and no & without wait"
+
+
+class Keeper:
+    def __init__(self, data: str, group: str) -> None:
+        self._records, self._group = Path(data, "run", "faults"), group
+        self._name = group.rpartition("/")[2]
+        self._mark = Path(data, "run", f"{self._name}.keeper")
+        itself = family.look(os.getpid())
+        assert itself  # noqa: S101 - it runs
+        self._family = Family(itself, with_top=False)
+        self._main = 0
+        self._code: int | None = None  # of the main process; a signal's number is negative
+
+    def run(self, command: list[str]) -> NoReturn:
+        signal.pthread_sigmask(signal.SIG_BLOCK, AWAITED)
+        self._enter_group()
+        self._start(command)
+        request = self._await_end()
+        if request == signal.SIGTERM:
+            self._stop()
+        elif request is None:
+            self._report_exit()
+        self._kill()
+        self._mark.unlink(missing_ok=True)
+        _end_with(self._code or 0)
+
+    def _enter_group(self) -> None:
+        """Enter the program's group, and kill what a keeper that was killed has left there.
+
+        A group without control groups knows only the children of its members, so the adopted
+        orphans need the keeper as a member.
+        """
+        with suppress(GroupError, OSError):  # the command tries it too, and says why it fails
+            groups = hierarchy()
+            # A keeper that ends in order removes this file.
+            if self._mark.exists() and (left := groups.pids(self._group)):
+                for member in filter(None, map(family.look, left)):
+                    Family(member, with_top=True).kill()
+                self._record("ended because its keeper was killed")
+            self._mark.touch()
+            groups.enter(self._group, os.getpid())
+
+    def _start(self, command: list[str]) -> None:
+        one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
+        if ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, one, zero, zero, zero) != 0:
+            self._say("this kernel has no subreapers: faults miss processes whose parent has ended")
+        if main := os.fork():
+            self._main = main
+            return
+        try:
+            os.setpgid(0, 0)  # a signal to its own group must not reach the keeper
+            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has set them
+                signal.signal(number, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
+            os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
+        except OSError as error:
+            self._say(f"{command[0]}: {error.strerror}")
+        finally:
+            os._exit(127)
+
+    def _await_end(self) -> int | None:
+        """Wait for a request, and return it; None if the main process ends without one."""
+        while self._code is None:
+            number = signal.sigwait(AWAITED)
+            if number in REQUESTS:
+                return number
+            if number in PASSED:
+                os.kill(self._main, number)
+            self._reap()
+        # A fault sends its request before it kills.
+        return KILL_PROGRAM if REQUESTS & signal.sigpending() else None
+
+    def _stop(self) -> None:
+        deadline, told = time.monotonic() + STOP_SECONDS, set()
+        members = self._family.members()
+        while self._reap():
+            for member in members:
+                if member[:2] not in told:
+                    told.add(member[:2])
+                    member.send(signal.SIGTERM)
+            if (left := deadline - time.monotonic()) <= 0:
+                late = family.named(self._family.members())
+                self._say(f"SIGKILL for {late}: no end within {STOP_SECONDS:g} s of SIGTERM")
+                return
+            received = signal.sigtimedwait(AWAITED, left)
+            if received and received.si_signo == KILL_PROGRAM:
+                return
+            # An orphan may have been forked too late for SIGTERM, and nobody else will end it.
+            members = [one for one in self._family.members() if one.parent == os.getpid()]
+
+    def _report_exit(self) -> None:
+        code = self._code or 0
+        text = f"exited with status {code}" if code >= 0 else f"ended by {_signal_name(-code)}"
+        if code == 0 and (left := self._family.members()):
+            text += ", and left processes in the background"
+            self._say(f"{text}. SIGKILL for {family.named(left)}: {FOREGROUND}")
+        self._record(text)
+
+    def _kill(self) -> None:
+        """Return when no process is left: the next start must not meet one."""
+        while self._reap():
+            try:
+                self._family.kill()
+            except TimeoutError as error:
+                self._say(str(error))
+
+    def _reap(self) -> bool:
+        """Collect the children that have ended. Return True if others are left."""
+        with suppress(ChildProcessError):
+            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                if ended[0] == self._main and self._code is None:
+                    self._code = os.waitstatus_to_exitcode(ended[1])
+            return True
+        return False
+
+    def _record(self, text: str) -> None:
+        history.add_exit(self._records, {"process": self._name, "at": time.time(), "text": text})
+
+    def _say(self, text: str) -> None:
+        with suppress(OSError):  # supervisord may be gone
+            os.write(2, f"faultline: {self._name}: {text}\n".encode())
+
+
+def _signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:  # real-time signals have none
+        return f"signal {number}"
+
+
+def _end_with(code: int) -> NoReturn:
+    """End with an exit status, or by the signal -code."""
+    if code < 0:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        with suppress(OSError):  # SIGKILL has no handler
+            signal.signal(-code, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {-code})
+        os.kill(os.getpid(), -code)
+    os._exit(code if code >= 0 else 128 - code)
+
+
+if __name__ == "__main__":
+    data, group, _, *command = sys.argv[1:]
+    Keeper(data, group).run(command)
