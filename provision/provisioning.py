@@ -15,7 +15,7 @@ from provision.connect import placement
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
-from provision.host import namespaces
+from provision.host import namespaces, readiness
 from provision.host.actions import PreconditionError
 from provision.host.fact_commands import host_facts, machine_facts
 from provision.host.facts import Facts, gather
@@ -24,7 +24,8 @@ from provision.host.plan import Options, Plan, Stage
 from provision.host.redis_users import USERS
 from provision.host.secrets import Secrets, majority_hashes, missing_secrets
 from provision.host.site import Site, software
-from provision.inventory.model import Host, Inventory
+from provision.inventory.model import Host, Inventory, InventoryError
+from provision.inventory.programs import shell_problems
 from provision.report import Reporter, Tally
 
 T = TypeVar("T")
@@ -36,8 +37,10 @@ def provision(
     """Bring `hosts` to the wanted state; return counts by host.
 
     A host's own failures are in its tally and do not stop the others. Raises ProvisionError,
-    ConnectionFailed.
+    ConnectionFailed, InventoryError.
     """
+    if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
+        raise InventoryError(problems)
     tallies = {host.name: Tally() for host in hosts}
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         run = _Provisioning(cluster, options, reporter)
@@ -57,6 +60,7 @@ def provision(
                 [host for host in hosts if host.name in facts],
                 tallies,
             )
+            run.await_programs(facts, tallies)
     return tallies
 
 
@@ -183,6 +187,36 @@ class _Provisioning:
         )
         plan.apply(site.stages, facts, tally)
         self.reporter.step(host.name, "")
+
+    def await_programs(self, facts: dict[str, Facts], tallies: dict[str, Tally]) -> None:
+        """Wait for the user's own programs, after all hosts have started theirs: they may need each
+        other."""
+        texts = {}
+        for host in map(self.inventory.host, facts):
+            tally, programs = tallies[host.name], self.inventory.programs_of(host)
+            if tally.failed:
+                continue
+            if programs and (tally.changed or facts[host.name].not_ready):
+                texts[host] = f"get {', '.join(program.name for program in programs)} ready"
+                self.reporter.step(host.name, "your programs")
+                self.reporter.event(host.name, "begin", texts[host])
+            else:
+                tally.ok += 1
+                self.reporter.step(host.name, "your programs" if programs else "")
+                self.reporter.step(host.name, "")
+        hosts = [] if self.options.check else texts
+        reasons, errors = readiness.wait(self.cluster, hosts, readiness.READY_SECONDS)
+        for host, text in texts.items():
+            several = len(self.inventory.programs_of(host)) > 1
+            found = reasons.get(host.name, {})
+            failures = [f"{name}: {why}" if several else why for name, why in found.items()]
+            if failure := errors.get(host.name) or "\n  ".join(failures):
+                tallies[host.name].fail(f"could not {text}: {failure}")
+                self.reporter.event(host.name, "failed", f"could not {text}: {failure}")
+            else:
+                tallies[host.name].changed += 1
+                self.reporter.event(host.name, "would" if self.options.check else "changed", text)
+            self.reporter.step(host.name, "")
 
     def _secret_path(self, name: str, user: str) -> str:
         return f"{self.inventory.folder(self.inventory.host(name))}/etc/secrets/{user}"

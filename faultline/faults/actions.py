@@ -35,7 +35,9 @@ class Injection(Report[A]):
         if reason := kind.refusal(request.inventory):
             raise UsageError(reason)
         self.targets, seed = select(request, kind.program)
-        self.kind, self.hosts = kind.on(self.targets[0].program), Hosts(request.inventory)
+        # Where nothing counts, a program named redis is the user's own.
+        self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
+        self.hosts = Hosts(request.inventory)
         if seed is not None:
             answer["seed"] = seed
             self.say(f"chosen at random; repeat it with: --random --seed {seed}")

@@ -19,7 +19,7 @@ from provision.host.supervisord.supervision import WORKERS
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
-from provision.named_inventory import named_hosts
+from provision.named_inventory import named_hosts, require_counting
 
 
 @dataclass(frozen=True)
@@ -92,6 +92,8 @@ def select(request: Request, program: str) -> tuple[list[Target], int | None]:
 
     Raises UsageError.
     """
+    if program == "redis":  # not a program of the user's own with that name
+        require_counting(request.inventory)
     matching = _matching(request, request.process if program == ANY else program)
     if request.all and request.random:
         raise UsageError("--all and --random exclude each other: choose one")

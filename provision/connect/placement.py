@@ -172,8 +172,8 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
         hosts=tuple(replace(host, address=new, ssh_address=new, data=data) for host, new in hosts),
     )
     for program in inventory.programs:
-        text = " ".join((*program.words, *(value for _, value in program.environment)))
+        text = " ".join(value for _, value in (*program.lines, *program.environment))
         if reason := astray(inventory, text):
             where = f"{inventory.path}: [[programs]] {program.name}"
-            raise UsageError(f"{where}: {reason}: write {{address}} or {{all:PORT}}")
+            raise UsageError(f"{where}: {reason}: write {{address}} or {{all:PORT}}, or {{h1}}")
     return inventory

@@ -52,6 +52,16 @@ def start_files(folder: str, name: str) -> tuple[str, str]:
     return f"{folder}/etc/{name}.sh", f"{folder}/etc/{name}.tar"
 
 
+def check_script(folder: str, name: str) -> str:
+    """Return the path of the script of a program's `ready = "run:..."`."""
+    return f"{folder}/etc/{name}.ready.sh"
+
+
+def state_folder(folder: str, name: str) -> str:
+    """Return the folder that records which files a program got, and whether `init` is done."""
+    return f"{program_folder(folder, name)}.state"
+
+
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     """Return all paths whose content, owner or mode provision controls."""
     folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
@@ -75,7 +85,11 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         *(f"{folder}/etc/{name}" for name in etc),
         *(secret_path(folder, user) for user in (*USERS, CREDENTIALS)),
         *(path for name in programs for path in start_files(folder, name)),
-        *(program_folder(folder, name) for name in programs),
+        *(
+            path(folder, name)
+            for name in programs
+            for path in (program_folder, state_folder, check_script)
+        ),
         unit_path(inventory.cluster.name),
     ]
 

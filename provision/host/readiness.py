@@ -1,21 +1,45 @@
-"""Ask a host which of the user's own programs are ready (faultline/faults/host/ready.py)."""
+"""Wait until the user's own programs are ready on their hosts (faultline/faults/host/ready.py).
+
+A program that ends again and again may be broken, or may wait for a peer. So all hosts are watched
+together, and the wait ends early only when no other program is likely to help it.
+"""
 
 from __future__ import annotations
 
 import json
+import math
+import re
 import shlex
+import time
+from collections import defaultdict
+from collections.abc import Iterable
 
 from provision.connect.contract import Connector
+from provision.connect.hosts import Hosts, divided
 from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
+
+#: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
+READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
+#: A program is broken if it ends for the third time, or later, this many seconds after the last one
+#: got ready: if no other is starting, and if only some that the inventory lists after it are.
+ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
+#: The start script's words for a misspelt command, for which no wait helps.
+NOT_FOUND = "no such program on this host"
+LOG_LINES = 8
+_ENDED = re.compile(r"ended at (\d\d:\d\d:\d\d)$")
+
+#: The reasons why programs are not ready, by host and program.
+Reasons = dict[str, dict[str, str]]
 
 
 def own_checks(inventory: Inventory, host: Host) -> list[str]:
     """Return the check of each of a host's own programs."""
     checks = []
     for program in inventory.programs_of(host):
-        kind, _, where = program.ready.partition(":")
-        checks.append(f"{program.name}={kind}:{host.address}:{where}" if kind else program.name)
+        kind, _, where = program.on(host.name).ready.partition(":")
+        target = "" if kind == "run" else f":{host.address}:{where}"
+        checks.append(f"{program.name}={kind}{target}" if kind else program.name)
     return checks
 
 
@@ -44,9 +68,90 @@ def unready(
     if not (every or inventory.programs_of(host)):
         return {}
     command = f"{ready_command(inventory, host, seconds, every=every)} || [ $? = 1 ]"
-    printed = connector.run(command, timeout=seconds + 60).stdout
+    printed = connector.run(command, timeout=seconds + 120).stdout
     if not printed:  # by an earlier version, which does not know them
         names = [program.name for program in inventory.programs_of(host)] or ["faultline"]
         return dict.fromkeys(names, "needs a newer host: fab provision")
     reasons: dict[str, str] = json.loads(printed)
     return reasons
+
+
+def wait(
+    cluster: Hosts, hosts: Iterable[Host], seconds: float, *, every: bool = False
+) -> tuple[Reasons, dict[str, Exception]]:
+    """Wait until the programs of these hosts are ready, one is broken, or `seconds` are over.
+
+    Return the reasons of those that are not ready, and the errors of hosts that do not answer. The
+    reason of a program that has ended has the last lines of its log.
+    """
+    inventory, deadline = cluster.inventory, time.monotonic() + seconds
+    waiting, watch = list(hosts), _Watch(inventory)
+    errors: dict[str, Exception] = {}
+
+    def ask(host: Host) -> dict[str, str]:
+        left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
+        return unready(cluster.connector(host), inventory, host, left, every=every)
+
+    while True:
+        answers, failed = divided(cluster.each(ask, waiting))
+        errors |= failed
+        reasons = {name: programs for name, programs in answers.items() if programs}
+        waiting = [host for host in waiting if host.name in reasons]
+        broken = watch.broken(reasons, time.monotonic())
+        if broken or not waiting or time.monotonic() >= deadline:
+            break
+
+    def explain(host: Host) -> None:
+        for name, reason in reasons[host.name].items():
+            if len(watch.ends[host.name, name]) > 1 or (host.name, name) in broken:
+                reason = "ends at each start"  # noqa: PLW2901
+            if watch.ends[host.name, name] or "is being prepared" in reason:
+                log = _last_words(cluster.connector(host), inventory, host, name)
+                reasons[host.name][name] = f"{reason}: {log}"
+
+    cluster.each(explain, waiting)
+    return reasons, errors
+
+
+class _Watch:
+    """Tells a broken program from one that waits for a peer, by the reasons of each round."""
+
+    def __init__(self, inventory: Inventory) -> None:
+        self._order = {program.name: number for number, program in enumerate(inventory.programs)}
+        self.ends: dict[tuple[str, str], set[str]] = defaultdict(set)
+        self._waiting: set[tuple[str, str]] = set()
+        self._progress = time.monotonic()
+
+    def broken(self, reasons: Reasons, now: float) -> set[tuple[str, str]]:
+        """Return host and name of each program for which a longer wait is in vain."""
+        texts = {(host, name): why for host in reasons for name, why in reasons[host].items()}
+        if self._waiting - texts.keys():
+            self._progress = now
+        self._waiting, just_ended = set(texts), []
+        for key, why in texts.items():
+            if (ended := _ENDED.search(why)) and ended[1] not in self.ends[key]:
+                self.ends[key].add(ended[1])
+                just_ended.append(key)
+        starting = {name for host, name in texts if len(self.ends[host, name]) < 2}
+        return {key for key, why in texts.items() if NOT_FOUND in why or "newer host" in why} | {
+            key
+            for key in just_ended
+            if len(self.ends[key]) >= ENDS
+            and now - self._progress >= self._patience(key[1], starting)
+        }
+
+    def _patience(self, name: str, starting: set[str]) -> float:
+        if not starting:
+            return ALONE_SECONDS
+        first = min(self._order.get(other, -1) for other in starting)
+        return FIRST_SECONDS if first > self._order.get(name, math.inf) else math.inf
+
+
+def _last_words(connector: Connector, inventory: Inventory, host: Host, name: str) -> str:
+    """Return the end of a program's log, without the repetitions of earlier starts."""
+    path = f"{inventory.folder(host)}/log/{name.rpartition(':')[2]}.log"
+    printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
+    lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
+    if len(lines) < 2:
+        return lines[0] if lines else "it has printed nothing"
+    return "".join(f"\n    {line}" for line in lines)

@@ -87,10 +87,6 @@ class Site:
             Stage(self.files, step="Python environment"),
             Stage(self.programs, step="supervisord"),
             Stage(self.library, step="Redis functions" if self.has_redis else ""),
-            Stage(
-                lambda facts: programs.ready(facts, inventory, host),
-                step="your programs" if inventory.programs_of(host) else "",
-            ),
         )
 
     def software(self, facts: Facts) -> Iterator[Action]:
@@ -224,7 +220,8 @@ class Site:
         )
 
     def programs(self, facts: Facts) -> Iterator[Action]:
-        if facts.damaged and not facts.library.get("ping") and not self.is_raft:
+        is_damaged = facts.damaged and self.counting  # or the log is of a program named redis
+        if is_damaged and not facts.library.get("ping") and not self.is_raft:
             saved = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
             yield from operations.quarantine_data(f"{self.folder}/redis/{saved}")
         yield from supervision.supervised(
@@ -234,6 +231,7 @@ class Site:
             program_names(self.inventory, self.host),
             self._unit(facts),
             self._save_redis(),
+            [program.name for program in self.inventory.programs_of(self.host)],
         )
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)

@@ -78,6 +78,17 @@ def texts(allowed: str, default: Any = REQUIRED) -> Field:
     return Field(allowed, accept, default)
 
 
+def or_table(field: Field) -> Field:
+    """Return a field that also accepts a table of a field's values, by the names of hosts."""
+
+    def accept(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: field.accept(one) for name, one in value.items()}
+        return field.accept(value)
+
+    return Field(f"{field.allowed}, or a table with one for each host", accept, field.default)
+
+
 def variables() -> Field:
     """Return a field for environment variables, which are kept as pairs of name and value."""
 

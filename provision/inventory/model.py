@@ -237,8 +237,9 @@ def load(path: str | Path) -> Inventory:
     problems: list[str] = []
     tables = _read_tables(document, problems)
     hosts = _read_hosts(document, tables["cluster"], problems)
-    programs = read_programs(document.get("programs", []), hosts, problems)
-    if not (tables["cluster"].get("counting", True) or document.get("programs")):
+    counting = tables["cluster"].get("counting", True)
+    programs = read_programs(document.get("programs", []), hosts, problems, counting=counting)
+    if not (counting or document.get("programs")):
         problems.append("[cluster] counting = false: nothing would run: add [[programs]]")
     check_across(tables, hosts, path.parent, problems)
     if problems:
@@ -261,8 +262,12 @@ def _read_hosts(
     document: dict[str, Any], cluster: dict[str, Any], problems: list[str]
 ) -> list[dict[str, Any]]:
     connection, hosts = cluster.get("connection"), document.get("hosts")
+    if (wanted := cluster.pop("hosts", None)) and (reason := _no_number(wanted, cluster, hosts)):
+        problems.append(f"[cluster] hosts = {wanted}: {reason}")
+        if hosts is None:
+            return []
     if hosts is None and connection in LOCAL and "subnet" in cluster:
-        numbers = range(1, DEFAULT_HOSTS + 1)
+        numbers = range(1, (wanted or DEFAULT_HOSTS) + 1)
         subnet = cluster["subnet"]
         hosts = [{"name": f"h{number}", "address": str(subnet[number])} for number in numbers]
     if not isinstance(hosts, list) or not hosts:
@@ -279,6 +284,18 @@ def _read_hosts(
         fields = NETNS_HOST if connection in LOCAL else SSH_HOST
         values.append(read_table(where, table, fields, problems))
     return values
+
+
+def _no_number(wanted: int, cluster: dict[str, Any], listed: object) -> str:
+    """Return why a cluster cannot have a number of hosts in place of [[hosts]], or ""."""
+    if cluster.get("connection") == "ssh":
+        return 'with connection = "ssh" each machine needs its [[hosts]] table: leave the key out'
+    if listed is not None:
+        return "there are also [[hosts]] tables: keep either the number or the tables"
+    # The network, its broadcast and the switch have an address each.
+    if (subnet := cluster.get("subnet")) and wanted > (room := subnet.num_addresses - 3):
+        return f"subnet {subnet} has addresses for {room}: choose a larger subnet"
+    return ""
 
 
 def _build(

@@ -3,49 +3,77 @@
 from __future__ import annotations
 
 import re
-import shlex
-from collections.abc import Mapping
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from difflib import get_close_matches
 from typing import Any
 
-from provision.inventory import fields
+from provision.inventory import command_lines, fields
 from provision.inventory.schema import NAME, NAME_ALLOWED
 
+#: The keys that may differ between hosts: `command.h1`, and `command.others` for the rest.
+BY_HOST = {
+    "command": fields.text(r"(?s).*\S.*", "a command line"),
+    "init": fields.text(r"(?s).*", "a command line", default=""),
+    "ready": fields.text(
+        r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
+        '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
+        default="",
+    ),
+}
+OTHERS, RUN = "others", "run:"
 TABLE = {
     "name": fields.text(NAME, NAME_ALLOWED),
-    "command": fields.text(r"(?s).*\S.*", "a command line"),
-    "ready": fields.text(
-        r"(tcp:\d{1,5}|http:\d{1,5}(/\S*)?)?", '"tcp:PORT" or "http:PORT/PATH"', default=""
-    ),
+    **{key: fields.or_table(field) for key, field in BY_HOST.items()},
     "hosts": fields.texts("a list of hosts' names", default=()),  # without one: all
     "files": fields.texts("a list of files and folders beside the inventory", default=()),
     "environment": fields.variables(),
 }
-#: Names of faultline's own processes, groups and logs.
-RESERVED = re.compile(
-    "redis|sentinel|driver|repair|commands|scaler|supervisord|(extra-)?workers?(-.*)?"
-)
-#: Words in braces that a command may have, and lists with a text for each host. `${...}` stays.
-VALUES = ("host", "address", "number", "data")
-_VALUE = re.compile(r"(?<!\$)\{(\w+)\}")
-_LIST = re.compile(r"\{(all|peers):((?:[^{}]|\{\w+\})*)\}")
+#: Names of faultline's own processes, groups and logs; and those that only counting needs.
+RESERVED = re.compile("driver|repair|commands|scaler|supervisord|(extra-)?workers?(-.*)?")
+SERVERS = ("redis", "sentinel")
+
+
+@dataclass(frozen=True)
+class Role:
+    """What a program does on one host, as the inventory has it. `init` and `ready` may be ""."""
+
+    host: str
+    command: str
+    init: str
+    ready: str
+
+    @property
+    def lines(self) -> dict[str, str]:
+        """The command lines that it has, by key."""
+        check = self.ready.removeprefix(RUN) if self.ready.startswith(RUN) else ""
+        lines = {"command": self.command, "init": self.init, "ready": check}
+        return {key: line for key, line in lines.items() if line.strip()}
 
 
 @dataclass(frozen=True)
 class Program:
-    """One program. `words` are those of its command line, `hosts` the names of its hosts."""
+    """One program, with a role for each of its hosts."""
 
     name: str
-    words: tuple[str, ...]
-    ready: str
-    hosts: tuple[str, ...]
+    roles: tuple[Role, ...]
     files: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
 
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        return tuple(role.host for role in self.roles)
+
+    def on(self, host: str) -> Role:
+        return self.roles[self.hosts.index(host)]
+
+    @property
+    def lines(self) -> list[tuple[str, str]]:
+        """All different command lines, each after its key."""
+        return list(dict.fromkeys(pair for role in self.roles for pair in role.lines.items()))
+
 
 def read_programs(
-    tables: Any, hosts: list[dict[str, Any]], problems: list[str]
+    tables: Any, hosts: list[dict[str, Any]], problems: list[str], *, counting: bool = True
 ) -> tuple[Program, ...]:
     """Return the programs of an inventory; add mistakes to `problems`."""
     if not isinstance(tables, list):
@@ -59,46 +87,58 @@ def read_programs(
         values = fields.read_table(where, table, TABLE, problems)
         if values.keys() < TABLE.keys():
             continue
-        if RESERVED.fullmatch(name := values["name"]):
-            problems.append(f'{where} name = "{name}": is a process of faultline: choose another')
+        name, found = values["name"], []
+        if RESERVED.fullmatch(name) or (counting and name in SERVERS):
+            advice = ", or write counting = false in [cluster]" * (name in SERVERS)
+            found.append(f'name = "{name}": is a process of faultline: choose another{advice}')
         if name in programs:
-            problems.append(f'{where} name = "{name}": another program has it')
-        for host in set(values["hosts"]) - set(host_names):
-            problems.append(f'{where} hosts: no host "{host}": {fields.nearest(host, host_names)}')
-        words = _words(where, values.pop("command"), problems)
-        values["hosts"] = tuple(n for n in host_names if n in (values["hosts"] or host_names))
-        programs[name] = Program(words=words, **values)
+            found.append(f'name = "{name}": another program has it')
+        if host_names:  # or their mistake was reported
+            roles = _roles(values, host_names, found)
+            programs[name] = Program(name, roles, values["files"], values["environment"])
+            found += _mistakes(programs[name], host_names)
+        problems.extend(f"{where} {problem}" for problem in dict.fromkeys(found))
     return tuple(programs.values())
 
 
-def _words(where: str, command: str, problems: list[str]) -> tuple[str, ...]:
-    try:
-        words = tuple(shlex.split(command))
-    except ValueError:  # shlex names no quote
-        problems.append(f"{where} command: a quote is open")
-        return ()
-    for name in _VALUE.findall(command):
-        if name not in VALUES and (close := get_close_matches(name, VALUES, n=1, cutoff=0.7)):
-            problems.append(f"{where} command: {{{name}}}: did you mean {{{close[0]}}}?")
-    return words
-
-
-def fill(text: str, host: str, addresses: Mapping[str, str], data: str) -> str:
-    """Replace the braces in a text for one host. `addresses` has those of the program's hosts.
-
-    {all:TEXT} is the text for each host, joined by commas, {peers:TEXT} that for all others; a
-    number stands for {address}:NUMBER.
-    """
-
-    def fill_for(name: str, part: str) -> str:
-        number = str(list(addresses).index(name) + 1)
-        values = dict(zip(VALUES, (name, addresses[name], number, data), strict=True))
-        return _VALUE.sub(lambda match: values.get(match[1], match[0]), part)
-
-    def join(match: re.Match[str]) -> str:
-        part = f"{{address}}:{match[2]}" if match[2].isdigit() else match[2]
-        return ",".join(
-            fill_for(name, part) for name in addresses if match[1] == "all" or name != host
+def _roles(values: dict[str, Any], hosts: list[str], problems: list[str]) -> tuple[Role, ...]:
+    for host in sorted(set(values["hosts"]) - set(hosts)):
+        problems.append(f'hosts: no host "{host}": {fields.nearest(host, hosts)}')
+    own = [host for host in hosts if host in (values["hosts"] or hosts)]
+    texts = {}
+    for key in BY_HOST:
+        table = values[key] if isinstance(values[key], dict) else {OTHERS: values[key]}
+        for host in sorted(table.keys() - {*own, OTHERS}):
+            hint = fields.nearest(host, [*own, OTHERS])
+            problems.append(f'{key}.{host}: the program has no host "{host}": {hint}')
+        texts[key] = {host: table.get(host, table.get(OTHERS, "")) for host in own}
+    if without := [host for host in own if not texts["command"][host]]:
+        problems.append(
+            f"command: missing for {', '.join(without)}: add command.{OTHERS}, or name the"
+            " program's hosts by hosts = [...]"
         )
+    return tuple(Role(host, **{key: texts[key][host] for key in BY_HOST}) for host in own)
 
-    return fill_for(host, _LIST.sub(join, text))
+
+def _mistakes(program: Program, hosts: list[str]) -> Iterator[str]:
+    for key, line in program.lines:
+        try:
+            if not command_lines.split(line):
+                yield f"{key}: has no word"
+        except ValueError:  # shlex names no quote
+            yield f"{key}: a quote is open"
+        yield from (f"{key}: {hint}" for hint in command_lines.misspelt(line, hosts))
+
+
+def shell_problems(programs: Sequence[Program]) -> Iterator[str]:
+    """Yield a problem for each command line that is meant for a shell.
+
+    Only provision refuses these: other commands still reach a cluster that runs with such a line.
+    """
+    for program in programs:
+        for key, line in program.lines:
+            if word := command_lines.shell_word(line, dict(program.environment)):
+                yield (
+                    f"[[programs]] {program.name}: {key}: no shell reads this line, so {word} would"
+                    " be a plain word: write sh -c '...' around the line, or quotes around the word"
+                )

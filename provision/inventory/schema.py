@@ -17,6 +17,8 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "python": fields.absolute_path(default=""),  # without one: the first that is found
         "subnet": fields.network("198.18.0.0/24"),
         "known_hosts": fields.text(r".+", "a path", default="~/.ssh/known_hosts"),
+        # A number of hosts on this machine, in place of [[hosts]].
+        "hosts": fields.number(1, 253, default=None),
         # false: no Redis, workers and drivers, only programs of the user's own.
         "counting": fields.boolean(default=True),
     },

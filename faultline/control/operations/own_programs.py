@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Sequence
 from typing import TypedDict
 
 from provision.connect.hosts import Hosts, divided
 from provision.exit_codes import UsageError
-from provision.host.readiness import unready
+from provision.host.readiness import READY_SECONDS, Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.result import Listener, Result, reasons
 
-#: Time limit for programs to be ready, and for their end, in seconds.
-READY_SECONDS, STOP_SECONDS = 60.0, 120.0
+#: Time limit for the end of programs, in seconds.
+STOP_SECONDS = 120.0
 
 
 class Readiness(TypedDict):
@@ -27,11 +27,7 @@ class Readiness(TypedDict):
 
 def wait_ready(inventory: Inventory, seconds: float, listener: Listener) -> Result[Readiness]:
     with Hosts(inventory) as cluster:
-
-        def work(host: Host) -> dict[str, str]:
-            return unready(cluster.connector(host), inventory, host, seconds, every=True)
-
-        return _readiness(cluster, work, inventory.hosts, listener)
+        return _readiness(*wait(cluster, inventory.hosts, seconds, every=True), listener)
 
 
 def restart(
@@ -54,26 +50,21 @@ def restart(
         raise UsageError(f"no program of your own runs on {', '.join(h.name for h in hosts)}")
     with Hosts(inventory) as cluster:
 
-        def work(host: Host) -> dict[str, str]:
+        def work(host: Host) -> None:
             folder, connector = inventory.folder(host), cluster.connector(host)
             words = ["-m", "faults.host.restart", folder, *own[host], *["--empty"] * empty]
             command = shlex.join([f"{folder}/env/bin/python", "-I", *words])
             connector.run(command, timeout=STOP_SECONDS)
-            return unready(connector, inventory, host, READY_SECONDS)
 
-        return _readiness(cluster, work, own, listener)
+        _, failed = divided(cluster.each(work, own))
+        not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), READY_SECONDS)
+        return _readiness(not_ready, failed | silent, listener)
 
 
 def _readiness(
-    cluster: Hosts,
-    work: Callable[[Host], dict[str, str]],
-    hosts: Iterable[Host],
-    listener: Listener,
+    not_ready: Reasons, failed: dict[str, Exception], listener: Listener
 ) -> Result[Readiness]:
-    """Call `work` on each host, which returns the reasons why programs are not ready."""
-    answers, failed = divided(cluster.each(work, hosts))
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
-    not_ready = {name: programs for name, programs in answers.items() if programs}
     waiting = {
         f"{host} {program}": f"not ready: {reason}"
         for host, programs in not_ready.items()

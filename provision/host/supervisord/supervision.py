@@ -8,7 +8,7 @@ in between, the next run does the restarts that are still pending.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from provision.host.actions import Action, Command, NoOp
@@ -63,12 +63,14 @@ def supervised(
     programs: list[str],
     unit: str | None,
     save_redis: str = ":",
+    own: Collection[str] = (),
 ) -> Iterator[Action]:
     """Start supervisord, have it read its files, and start or restart its `programs`.
 
     The processes of `users` are ended before a supervisord that died is started again. `unit` is
     the systemd unit of supervisord; None where supervisord is a daemon of its own. `save_redis` is
-    a command that is run before Redis may restart.
+    a command that is run before Redis may restart. The user's `own` programs may end at first:
+    the wait for their readiness judges them.
     """
     pending = facts.pending
     clear = f"rm -rf {folder}/run/pending"
@@ -109,11 +111,11 @@ def supervised(
             if key == WORKERS and SCALER in programs:
                 # Extra workers read the same files. The scaler starts them again if needed.
                 before = f"{supervisorctl(folder)} stop '{EXTRA_WORKERS}:*'"
-            yield _control(folder, "restart", name, _not_pending(folder, key), before)
+            yield _control(folder, "restart", name, _not_pending(folder, key), before, own=own)
     stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
     for name in stopped:
         if _group(name) not in restarts:
-            yield _control(folder, "start", name)
+            yield _control(folder, "start", name, own=own)
     if not (pending or missing or stopped):
         yield NoOp("supervisord and its programs run")
 
@@ -137,7 +139,12 @@ def _not_pending(folder: str, key: str) -> str:
     return f"rm -f {folder}/run/pending/{key}"
 
 
-def _control(folder: str, verb: str, name: str, then: str = ":", before: str = ":") -> Command:
+def _control(
+    folder: str, verb: str, name: str, then: str = ":", before: str = ":", *, own: Collection[str]
+) -> Command:
+    if name in own:
+        control = supervisorctl(folder)
+        return Command(f"{verb} {name}", f"{control} {verb} {name}; {control} pid && {then}")
     log = f"{folder}/log/{name.rpartition(':')[2].replace('*', 'worker-0')}.log"
     failed = redis_failure(folder) if name == REDIS else f"{{ tail -n 5 {log} >&2; exit 1; }}"
     return Command(

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import toml
 
+from provision.inventory.command_lines import fill
 from provision.inventory.model import InventoryError, load
-from provision.inventory.programs import fill
 
 HOSTS = [{"name": "h1", "address": "198.18.0.1"}, {"name": "h2", "address": "198.18.0.2"}]
 THREE = [*HOSTS, {"name": "h3", "address": "198.18.0.3"}]

@@ -1,0 +1,150 @@
+"""Prepare a program's folder before each start, as the program's user and in that folder.
+
+    python -m faults.host.prepare STATE ARCHIVE [INIT...]
+
+A file of the ARCHIVE is unpacked once, and again only if the archive has another version of it: the
+program may write its files. The command INIT runs until it has succeeded once, while the folder has
+nothing of the program's. After a try that failed or was killed, the next begins in an empty folder.
+
+The record of this is in the folder STATE, as some programs refuse a folder that is not empty. That
+folder's time of change tells ready.py when the program itself began. Exit codes: 0 done, 1 failed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import time
+from pathlib import Path
+from typing import TypedDict
+from zlib import crc32
+
+#: An INIT that leaves the folder empty gets this file, or it would run again.
+INITIALIZED = ".initialized"
+
+
+class Record(TypedDict):
+    """``files``: the version of each file that was unpacked. ``init``: the command that succeeded.
+    ``unfinished``: all in the folder is from a first start that has not reached the program."""
+
+    files: dict[str, list[int]]
+    init: list[str]
+    unfinished: bool
+
+
+def main(state: str, archive: str, *words: str) -> int:
+    path, init = Path(state, "record.json"), list(words)
+    with tarfile.open(archive) as tar:
+        record: Record = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
+        needs_init = init and not record["init"] and _has_only_shipped(record)
+        if record["unfinished"] or needs_init or not os.listdir():
+            record = Record(files={}, init=[], unfinished=True)
+            _save(path, record)
+            _empty()
+        for member in tar:
+            if record["files"].get(member.name) != _version(member):
+                _unpack(tar, member)
+                record["files"][member.name] = _version(member)
+    if record["unfinished"] and init:
+        if failure := _run(init):
+            sys.stderr.write(f"init {failure}\n")
+            return 1
+        record["init"] = init
+        if not os.listdir():
+            Path(INITIALIZED).touch()
+    elif init and init != record["init"]:
+        sys.stderr.write("init is new, and runs only in an empty folder: restart --empty\n")
+    record["unfinished"] = False
+    _save(path, record)
+    os.utime(state, (time.time(),) * 2)
+    return 0
+
+
+def _version(member: tarfile.TarInfo) -> list[int]:
+    """The time of a file in the archive is a checksum of its content."""
+    return [int(member.mtime), member.size, member.mode]
+
+
+def _is_as_shipped(path: str) -> bool:
+    """Return True if nothing has written a file since it was unpacked: its time is its checksum."""
+    if os.path.islink(path) or not os.path.isfile(path):
+        return False
+    seconds = os.stat(path).st_mtime
+    return seconds < 1 << 30 and seconds == crc32(Path(path).read_bytes()) >> 2
+
+
+def _adopted(tar: tarfile.TarFile) -> Record:
+    """Return a record for a folder without one, which keeps the files that the program wrote."""
+    written = (m for m in tar if os.path.isfile(m.name) and not _is_as_shipped(m.name))
+    return Record(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
+
+
+def _has_only_shipped(record: Record) -> bool:
+    paths = (
+        os.path.normpath(f"{folder}/{name}")
+        for folder, _, names in os.walk(".")
+        for name in names
+        if "__pycache__" not in folder
+    )
+    return all(path in record["files"] and _is_as_shipped(path) for path in paths)
+
+
+def _empty() -> None:
+    for name in os.listdir():
+        _remove(name)
+
+
+def _remove(path: str) -> None:
+    if os.path.islink(path) or not os.path.isdir(path):
+        Path(path).unlink(missing_ok=True)
+        return
+    os.chmod(path, 0o700)  # it may be read-only
+    for name in os.listdir(path):
+        _remove(f"{path}/{name}")
+    os.rmdir(path)
+
+
+def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    if not (member.isdir() and os.path.isdir(member.name)):
+        _remove(member.name)
+    if (content := tar.extractfile(member)) is None:
+        os.makedirs(member.name, exist_ok=True)
+    else:
+        os.makedirs(os.path.dirname(member.name) or ".", exist_ok=True)
+        with open(member.name, "wb") as file:
+            shutil.copyfileobj(content, file)
+        os.utime(member.name, (member.mtime, member.mtime))
+    os.chmod(member.name, member.mode)
+
+
+def _run(init: list[str]) -> str:
+    """Return how a command failed, or ""."""
+    # The shell also runs a script without #!, as it does for the program itself.
+    code = subprocess.call(["/bin/sh", "-c", 'exec "$@"', "init", *init])
+    if code < 0:
+        return f"was ended by signal {-code}"
+    return f"ended with exit code {code}" if code else ""
+
+
+def _save(path: Path, record: Record) -> None:
+    """Replace the record, durably: after a power cut an old one could have the folder emptied."""
+    content, new = json.dumps(record).encode(), path.with_suffix(".new")
+    if path.exists() and path.read_bytes() == content:
+        return
+    with new.open("wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file)
+    new.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    os.fsync(folder)
+    os.close(folder)
+    os.utime(path.parent, (0, 0))  # the program has not begun
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,84 @@
+"""The command lines of the user's own programs: their words, and the placeholders in braces."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Iterator, Mapping
+from difflib import get_close_matches
+
+#: Words in braces that a command may have, besides hosts' names. `${...}` stays.
+VALUES = ("host", "address", "number", "data")
+_VALUE = re.compile(r"(?<!\$)\{([\w-]+)\}")
+#: A list with a text for each host.
+_LIST = re.compile(r"\{(all|peers):((?:[^{}]|\{[\w-]+\})*)\}")
+_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
+#: Words that only a shell understands. Others, such as Redis' `>password`, are arguments.
+_SHELL = re.compile(r"(?<!\S)(?:[|&;<>]+|\d>>?|[\d&]?>>?[&/]\S+|>>?\S+\.(?:log|out|txt))(?!\S)")
+_VARIABLE = re.compile(r"\$\{?(\w+)\}?")
+_ASSIGNMENT = re.compile(r"\s*([A-Za-z_]\w*=)")
+
+
+def split(line: str) -> tuple[str, ...]:
+    """Return the words of a command line. Raises ValueError if a quote is open.
+
+    A line break is a blank, and a backslash before it joins two lines, as in a shell.
+    """
+
+    def joined(quoted: re.Match[str]) -> str:
+        if quoted[0].startswith("'"):
+            return quoted[0]
+        return re.sub(r"\\\n|(\\.)", r"\1", quoted[0])
+
+    return tuple(shlex.split(_QUOTED.sub(joined, line)))
+
+
+def shell_word(line: str, variables: Collection[str]) -> str:
+    """Return a word outside quotes that is meant for a shell, such as `>` or `$HOME`; or ""."""
+    bare = _QUOTED.sub(lambda quoted: "" if quoted[0] == "\\\n" else "''", line)
+    known = {*variables, "HOME", "HOSTNAME", "PATH", "PWD", "USER"}
+    found = [match[0] for match in _VARIABLE.finditer(bare) if match[1] in known]
+    found += _SHELL.findall(bare)
+    found += [match[1]] if (match := _ASSIGNMENT.match(bare)) else []
+    return found[0] if found else ""
+
+
+def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
+    """Yield a hint for each word in braces that is nearly a placeholder."""
+    stems = {host.rstrip("0123456789") for host in hosts if host[-1].isdigit()}
+    for name in _VALUE.findall(text):
+        if name in VALUES or name in hosts:
+            continue
+        if name[-1].isdigit() and name.rstrip("0123456789") in stems:
+            yield f"{{{name}}}: no such host: there are {', '.join(hosts)}"
+        elif "-" not in name and (close := get_close_matches(name, VALUES, n=1, cutoff=0.7)):
+            yield f"{{{name}}}: did you mean {{{close[0]}}}?"
+
+
+def fill(
+    text: str,
+    host: str,
+    addresses: Mapping[str, str],
+    data: str,
+    everyone: Mapping[str, str] | None = None,
+) -> str:
+    """Replace the braces in a text for one host.
+
+    `addresses` has those of the program's hosts, `everyone` those of all, for {NAME}. {all:TEXT} is
+    the text for each of the program's hosts, joined by commas, {peers:TEXT} that for all others; a
+    number stands for {address}:NUMBER.
+    """
+
+    def fill_for(name: str, part: str) -> str:
+        number = str(list(addresses).index(name) + 1)
+        own = zip(VALUES, (name, addresses[name], number, data), strict=True)
+        values = {**(everyone or addresses), **dict(own)}
+        return _VALUE.sub(lambda match: values.get(match[1], match[0]), part)
+
+    def join(match: re.Match[str]) -> str:
+        part = f"{{address}}:{match[2]}" if match[2].isdigit() else match[2]
+        return ",".join(
+            fill_for(name, part) for name in addresses if match[1] == "all" or name != host
+        )
+
+    return fill_for(host, _LIST.sub(join, text))
