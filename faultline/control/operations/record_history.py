@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from heapq import nlargest
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
@@ -29,8 +30,8 @@ Row = dict[str, float | None]
 LONG_SECONDS, SHOWN = 0.2, 20
 #: A fault that began this many seconds after the last operation belongs to another test.
 LATER_SECONDS = 60.0
-#: Most rows of samples.csv.
-ROWS = 3600
+#: Most rows of samples.csv, and most clients whose lost writes have a lane of their own.
+ROWS, LANES = 3600, 8
 
 
 class Recorded(TypedDict):
@@ -76,7 +77,7 @@ def keep_history(
     ``logs``: {file name: text}. ``missing``: {host: why its faults are not known}.
     """
     start, end = _span(operations)
-    events = client_events(operations, verdict.witness)
+    events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
     events += [of_fault(dict(one), end) for one in verdict.given.faults if one["began"] <= end]
     events.sort(key=lambda event: float(event["at"]))
     facts = {
@@ -96,7 +97,7 @@ def keep_history(
         **logs,
         HISTORY: "".join(f"{operation.line()}\n" for operation in operations),
         "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in events),
-        "samples.csv": csv_text([*seconds(operations, start, end)]),
+        "samples.csv": csv_text([*seconds(operations, start, end, verdict.lost)]),
         VERDICT: json.dumps(verdict.as_json(), indent=1),
     }
     return RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
@@ -118,15 +119,24 @@ def _operations(file: Path) -> list[Operation]:
     return operations
 
 
-def seconds(operations: Sequence[Operation], start: float, end: float) -> Iterator[Row]:
-    """Yield the rows of samples.csv: for each second its end, the rates of operations that ended
-    with and without an answer, and their latencies. All are equally long, so not quite a second.
-    A history of more than ROWS seconds has longer ones."""
+def seconds(
+    operations: Sequence[Operation], start: float, end: float, lost: Sequence[Operation] = ()
+) -> Iterator[Row]:
+    """Yield the rows of samples.csv, which are equally long: about a second, or 1/ROWS of the time.
+
+    Each has its end, the rates of operations that ended with and without an answer, the rate of
+    acknowledgements that were ``lost`` later, and the latencies.
+    """
     number = min(ROWS, max(1, round(end - start)))
     length = max(0.001, (end - start) / number)
+
+    def row_of(operation: Operation) -> int:
+        return min(number - 1, int((operation.ended - start) / length))
+
+    losses = Counter(map(row_of, lost))
     ended: list[list[Operation]] = [[] for _ in range(number)]
     for operation in operations:
-        ended[min(number - 1, int((operation.ended - start) / length))].append(operation)
+        ended[row_of(operation)].append(operation)
     for place, found in enumerate(ended, 1):
         answered = sum(operation.result == OK for operation in found)
         latencies = Counter(str(int(1e6 * (one.ended - one.began))) for one in found)
@@ -135,15 +145,35 @@ def seconds(operations: Sequence[Operation], start: float, end: float) -> Iterat
             "second": place * length,
             "answered": answered / length,
             "unanswered": (len(found) - answered) / length,
+            "lost": losses[place - 1] / length,
             **{f"{name}_ms": share for name, share in zip(PERCENTILES, shares, strict=True)},
         }
 
 
 def client_events(operations: Sequence[Operation], witness: Sequence[Operation]) -> list[Event]:
     """Return an event for each operation that took long, and for those that prove an error."""
-    longest = sorted(operations, key=lambda one: one.began - one.ended)[:SHOWN]
+    longest = nlargest(SHOWN, operations, key=lambda one: one.ended - one.began)
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
         *(event("clients", "wait", f"{one.kind} {one.of}", one.began, one.ended) for one in waits),
-        *(event("clients", "witness", str(one), one.began, one.ended) for one in witness),
+        *(event(one.process, "witness", str(one), one.began, one.ended) for one in witness),
+    ]
+
+
+def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
+    """Return an event for each stretch of time in which a client's acknowledged writes were lost.
+
+    ``length`` is that of the history in seconds. More than LANES clients share one lane.
+    """
+    is_shared = len({one.process for one in lost}) > LANES
+    stretches: dict[str, list[list[Operation]]] = defaultdict(list)
+    for one in sorted(lost, key=lambda one: one.ended):
+        own = stretches["clients" if is_shared else one.process]
+        if not own or one.began - own[-1][-1].ended > length / SHOWN:
+            own.append([])
+        own[-1].append(one)
+    return [
+        event(lane, "lost", f"{len(ones):,} acknowledged, then lost", ones[0].began, ones[-1].ended)
+        for lane, own in stretches.items()
+        for ones in own
     ]

@@ -52,6 +52,11 @@ class Run:
         return str((_json(self.path / VERDICT) or {}).get("verdict", ""))
 
     @property
+    def reason(self) -> str:
+        """The reason of the verdict; "" without one."""
+        return str((_json(self.path / VERDICT) or {}).get("reason", ""))
+
+    @property
     def unseen(self) -> list[str]:
         """Texts about what the run and its verdict leave out, besides the data of missing hosts."""
         texts = []

@@ -28,6 +28,7 @@ class Line:
     label: str
     colour: str
     unit: float = 1.0
+    is_filled: bool = False
 
 
 @dataclass(frozen=True)
@@ -46,7 +47,11 @@ PANELS = (
     Panel("MB per second", (Line("bytes", "out", GREEN, 1e6),)),
     Panel(
         "operations per second",
-        (Line("answered", "answered", GREEN), Line("unanswered", "without answer", RED)),
+        (
+            Line("answered", "answered", GREEN),
+            Line("unanswered", "without answer", BLACK),
+            Line("lost", "acknowledged, then lost", RED, is_filled=True),
+        ),
     ),
     Panel("waiting inputs", (Line("lag", "due, not counted", BLUE),)),
     Panel(
@@ -139,6 +144,7 @@ BANDS = {
     "redis-away": RED,
     "backpressure": SKY,
     "witness": RED,
+    "lost": RED,
 }
 
 
@@ -167,7 +173,7 @@ def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
     by_kind: dict[str, list[list[float]]] = defaultdict(list)
     for event in timeline.events:
         spans = by_kind[event["kind"]]
-        if event["until"] is None or event["kind"] in ("wait", "witness"):
+        if event["until"] is None or event["kind"] in ("wait", "witness", "lost"):
             continue
         if spans and event["at"] <= spans[-1][1]:
             spans[-1][1] = max(spans[-1][1], event["until"])

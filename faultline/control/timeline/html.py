@@ -40,7 +40,7 @@ def draw(timeline: Timeline) -> str:
             figure.add_trace(
                 Scatter(x=x, y=y, name=line.label, mode="lines",
                         line={"shape": "vh", "color": line.colour},
-                        yhoverformat=",.3~r",
+                        fill="tozeroy" if line.is_filled else None, yhoverformat=",.3~r",
                         legendgroup=panel.title, legendgrouptitle_text=panel.title),
                 row, 1,
             )  # fmt: skip
@@ -61,9 +61,12 @@ def draw(timeline: Timeline) -> str:
             type="line", x0=at, x1=at, line={"color": chart.RED, "dash": "dot"}, **across
         )
     figure.update_annotations(x=0, xanchor="left", font_size=14)  # the panels' titles
+    finding = timeline.finding and (
+        f'<br><sup style="color: {chart.RED}">{escape(timeline.finding, quote=False)}</sup>'
+    )
     figure.update_layout(
         plot_bgcolor="rgba(0, 0, 0, 0)",  # otherwise panels hide the bands below
-        title={"text": f"<b>{escape(timeline.title)}</b>", "x": 0.01},
+        title={"text": f"<b>{escape(timeline.title)}</b>{finding}", "x": 0.01},
         height=height + REST,
         template="plotly_white",
         hovermode="x unified",
@@ -80,8 +83,8 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
     figure.add_trace(Scatter(x=[0], y=[0], opacity=0, hoverinfo="skip", showlegend=False), 1, 1)
     for label in lanes.labels:
         event = label.event
-        # A point per second, so that hovering finds the event everywhere.
-        steps = range(int(event["until"] - event["at"]) + 1)
+        # A point per second, or per pixel, so that hovering finds the event everywhere.
+        steps = range(0, int(event["until"] - event["at"]) + 1, 1 + int(timeline.length / 2000))
         x = [*(event["at"] + step for step in steps), event["until"]]
         text = [""] * len(x)
         text[0 if label.text_at == event["at"] else -1] = event["text"]

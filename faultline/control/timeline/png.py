@@ -20,6 +20,7 @@ CHARACTER = 1 / 215
 LEGEND_LINES = 18
 STYLE: Any = {
     "font.size": 11,
+    "text.parse_math": False,  # a client's value may contain $
     "axes.spines.top": False,
     "axes.spines.right": False,
     "axes.edgecolor": "#999999",
@@ -35,7 +36,9 @@ def draw(timeline: Timeline) -> bytes:
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     with mpl.rc_context(STYLE):
         figure = Figure(figsize=(WIDTH, sum(heights) + REST), dpi=100, layout="constrained")
-        figure.suptitle(timeline.title, fontsize=15, fontweight="bold", x=0.01, ha="left")
+        title = f"{timeline.title}\n{timeline.finding}".strip()
+        size, colour = (13, chart.RED) if timeline.finding else (15, "black")
+        figure.suptitle(title, fontsize=size, color=colour, fontweight="bold", x=0.01, ha="left")
         rows = figure.subplots(len(heights), sharex=True, squeeze=False, height_ratios=heights)
         _events(rows[0, 0], timeline, lanes)
         for axes, panel in zip(rows[1:, 0], panels, strict=True):
@@ -88,6 +91,10 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
             label=line.label,
             drawstyle="steps-pre",
         )
+        if line.is_filled:
+            axes.fill_between(
+                *chart.steps(line, timeline), step="pre", color=line.colour, alpha=0.6
+            )
     if panel.logarithmic:
         axes.set_yscale("log")
         axes.yaxis.set_minor_formatter(LogFormatter())

@@ -7,10 +7,14 @@ import json
 import time
 from collections import defaultdict
 from dataclasses import dataclass
+from textwrap import shorten
 from typing import Any
 
 from faultline.control.formats import format_duration, plural
 from faultline.control.runs.folder import Run
+
+#: Most characters of a finding: one line of the picture.
+FINDING = 150
 
 
 @dataclass(frozen=True)
@@ -23,6 +27,8 @@ class Timeline:
     columns: dict[str, list[float | None]]
     """The columns of samples.csv."""
     events: list[dict[str, Any]]
+    finding: str = ""
+    """The reason of a verdict that is not valid."""
 
 
 def read(run: Run) -> Timeline:
@@ -50,4 +56,5 @@ def read(run: Run) -> Timeline:
     start_time = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(start))
     axis = f"seconds since {start_time}, on cluster {facts['cluster']}"
     lanes = dict.fromkeys([*facts["hosts"], *(event["host"] for event in events)])
-    return Timeline(title, axis, length, list(lanes), dict(columns), events)
+    finding = shorten("" if run.verdict == "valid" else run.reason, FINDING, placeholder=" ...")
+    return Timeline(title, axis, length, list(lanes), dict(columns), events, finding)
