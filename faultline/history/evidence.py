@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -57,6 +57,16 @@ class Evidence:
     faults: Sequence[During]
     notes: Sequence[str] = ()
 
+    @classmethod
+    def of_json(cls, stored: Mapping[str, Any]) -> Evidence:
+        """Return the evidence whose `as_json` is ``stored``."""
+        faults = [
+            During(one["text"], one["began"], one["ended"], Tally(*map(one.get, Tally._fields)))
+            for one in stored["faults"]
+        ]
+        clients = {name: Tally(**tally) for name, tally in stored["clients"].items()}
+        return cls(clients, faults, stored["notes"])
+
     @property
     def total(self) -> Tally:
         return _sum(self.clients.values())
@@ -65,7 +75,7 @@ class Evidence:
         """Return a table and the notes, with times in seconds since ``zero``."""
         faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
         rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
-        cells = [(Tally._fields, "")] if rows else []
+        cells: list[tuple[Sequence[str], str]] = [(Tally._fields, "")] if rows else []
         cells += [(tuple(f"{number:,}" for number in tally), name) for name, tally in rows]
         table = ["{:>10} {:>9} {:>11}  {}".format(*row, name).rstrip() for row, name in cells]
         return [*table, *(f"note: {note}" for note in self.notes)]
@@ -129,13 +139,19 @@ def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
     return Evidence({name: Tally(*counts[name]) for name in sorted(counts)}, faults)
 
 
-def _spans(faults: Sequence[Fault]) -> Iterator[During]:
-    """Yield the faults by their begins. A partition is one fault, though each host lists it."""
+def _spans(faults: Sequence[Fault]) -> list[During]:
+    """Return the faults by their begins.
+
+    Each host lists its part of a partition. It is one fault, which begins with its last part.
+    """
     parts: dict[object, list[Fault]] = defaultdict(list)
-    for place, fault in enumerate(sorted(faults, key=lambda fault: fault["began"])):
+    for place, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):
         parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
-    for key, (first, *others) in parts.items():
-        where = () if key == first["target"] else (first["host"], first["target"])
-        ends = [fault["ended"] for fault in (first, *others)]
-        text = " ".join(filter(None, (*where, first["text"])))
-        yield During(text, first["began"], None if None in ends else max(ends), Tally())
+    spans = []
+    for key, own in parts.items():
+        host, target, text = (own[0][name] for name in ("host", "target", "text"))
+        where = ("partition,", f"{host}:") if key == target else (host, target)
+        began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
+        ended = None if None in ends else max(ends)
+        spans.append(During(" ".join(filter(None, (*where, text))), began, ended, Tally()))
+    return sorted(spans, key=lambda span: span.began)

@@ -68,7 +68,7 @@ def judge(
 def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
     """Return the keys that can be judged, and a sentence for each kind that no judge knows."""
     keys: Keys = defaultdict(list)
-    others = []
+    others: list[Operation] = []
     for one in history:
         is_set = one.kind in SETS
         (keys[is_set, one.of] if is_set or one.kind in REGISTERS else others).append(one)

@@ -1,0 +1,167 @@
+"""A verdict is valid only with evidence, and sound runs stay valid."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from faultline.history.judges import judge
+from faultline.history.operation import FAIL, OK, REGISTERS, SETS, UNKNOWN, Operation
+
+
+def done(
+    at: float, kind: str, value: Any, result: str = OK, client: str = "a", key: str = "x"
+) -> Operation:
+    return Operation(
+        client, kind, key, at, at + 0.01, result, value, "" if result == OK else "down"
+    )
+
+
+def pairs(seconds: range, write: str = OK, read: str = OK, **names: str) -> list[Operation]:
+    """Each second a write of that second, and a read of it."""
+    return [
+        operation
+        for at in seconds
+        for operation in (
+            done(at, "write", at, write, **names),
+            done(at + 0.5, "read", at if read == OK else None, read, **names),
+        )
+    ]
+
+
+def dead(seconds: range, **names: str) -> list[Operation]:
+    return pairs(seconds, UNKNOWN, FAIL, **names)
+
+
+def fault(began: float, ended: float | None, text: str = "paused") -> dict[str, Any]:
+    return {"began": began, "ended": ended, "host": "h1", "target": "node", "text": text}
+
+
+SOUND = pairs(range(10))
+EMPTY = done(-1, "read", None)
+LOST_SET = [done(20, "add", 1, key="s"), done(21, "read_all", [], key="s")]
+GOOD_SET = [LOST_SET[0], replace(LOST_SET[1], value=[1])]
+WAITED = replace(done(2, "write", "late", UNKNOWN), ended=4)
+
+
+@pytest.mark.parametrize(
+    ("history", "given", "reason"),
+    [
+        (
+            pairs(range(1)) + dead(range(1, 1000)),
+            {},
+            "the last 1,998 operations had no answer: down",
+        ),
+        (SOUND + dead(range(10, 13)), {}, "the last 6 operations had no answer"),
+        (SOUND + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads had no answer"),
+        ([EMPTY, done(0, "write", 0)], {}, "no read saw a change of x (1 tried)"),
+        (
+            [*SOUND, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
+            {},
+            "no read saw a change of x (5 tried): down",
+        ),
+        (dead(range(2), client="b") + SOUND, {}, "client b never had an answer: down"),
+        ([done(0, "read", None, FAIL, "b"), *SOUND], {"clients": "ab"}, "client b never had"),
+        (SOUND, {"clients": ["a", "b"]}, "client b recorded no operation"),
+        (dead(range(1), key="y") + SOUND, {}, "y never had an answer: down"),
+        (SOUND, {"faults": [fault(10, 11), fault(12, 12)]}, "every fault began after the last"),
+        (SOUND, {"faults": [fault(-5, -4), fault(10, 11)]}, "every fault began after the last"),
+        (SOUND + dead(range(10, 11)), {"faults": [fault(9.9, None)]}, "nothing was answered after"),
+        (
+            [*SOUND, WAITED, *dead(range(10, 16))],
+            {"faults": [fault(2, 4), fault(9.9, None, "stopped")]},
+            "nothing was answered after the last fault began: h1 node stopped",
+        ),
+        (SOUND, {"gaps": ["a child was not recorded"]}, "a child was not recorded"),
+        # The `put` may explain the read, so nobody is accused.
+        ([*SOUND, done(10, "put", 0), done(11, "read", 0)], {}, "kind 'put' were left out (1)"),
+        (SOUND + LOST_SET, {"kinds": REGISTERS}, "s was left out, and is invalid: s has lost 1"),
+        (GOOD_SET, {"kinds": REGISTERS}, "there was no write or read or swap"),
+        ([replace(one, began=1, ended=1) for one in SOUND], {}, "the clock stood still"),
+    ],
+)
+def test_too_little_evidence(
+    history: Sequence[Operation], given: dict[str, Any], reason: str
+) -> None:
+    """Expect unknown; and invalid as soon as another key has a wrong answer."""
+    verdict = judge(history, **given)
+    assert verdict.verdict == "unknown"
+    assert reason in verdict.reason
+    stale = [*pairs(range(2), key="z"), done(3, "read", 0, key="z")]
+    assert judge([*history, *stale], **given).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("history", "given"),
+    [
+        pytest.param(
+            SOUND + pairs(range(2), client="b", key="y") + dead(range(2, 500), client="b", key="y")
+            + pairs(range(500, 501)),
+            {"faults": [fault(2, None)], "clients": ["a", "b"]},
+            id="a client on a minority, whose failures outnumber all answers",
+        ),
+        pytest.param(
+            SOUND + [done(10 + n, "swap", [-1, n], FAIL, "b") for n in range(5)],
+            {},
+            id="swaps that are refused",
+        ),
+        pytest.param(SOUND + dead(range(10, 11)), {}, id="one last try fails"),
+        pytest.param(
+            pairs(range(2)) + dead(range(2, 5)) + pairs(range(5, 7)) + dead(range(7, 10)),
+            {},
+            id="it ends in an outage like an earlier one",
+        ),
+        pytest.param(
+            [*SOUND, replace(EMPTY, of="y"), done(10, "write", 1, key="y")],
+            {},
+            id="a key that was written just before the end",
+        ),
+        pytest.param(SOUND + GOOD_SET, {"kinds": REGISTERS}, id="registers beside a set"),
+        pytest.param(SOUND + GOOD_SET, {"kinds": SETS}, id="a set beside registers"),
+    ],
+)  # fmt: skip
+def test_sound_runs_are_valid(history: Sequence[Operation], given: dict[str, Any]) -> None:
+    assert judge(history, **given)
+
+
+@pytest.mark.parametrize("began", [9.9, 13])
+def test_faults_may_go_on_until_the_clients_end(began: float) -> None:
+    """Given a last fault just before or after the last operation. Expect a note, not a doubt."""
+    faults = [fault(2, 4), fault(began, began, "killed")]
+    verdict = judge([*SOUND, WAITED, *dead(range(10, 12))], faults=faults)
+    assert verdict
+    assert str(verdict).endswith("ended too early to test the last fault: h1 node killed")
+
+
+def test_evidence_by_client_and_fault() -> None:
+    """Given a partition that two hosts list, and a kill. Expect one row for each."""
+    cut = fault(2, 4, "no packets from h2") | {"id": "p", "target": "p"}
+    faults = [cut, cut | {"host": "h2"}, fault(8, 8, "killed")]
+    others = [done(2.2, "write", "no", FAIL, "b"), *dead(range(3, 4), client="b")]
+    verdict = judge([*SOUND, *others, done(9.7, "read", 9, client="b")], faults=faults)
+    assert str(verdict).splitlines() == [
+        "valid: all answers were possible; operations: 22",
+        "  answered   refused  unanswered",
+        "        20         0           0  a",
+        "         1         1           2  b",
+        "         4         1           2  during partition, h1: no packets from h2, 2.0 to 4.0 s",
+        "         5         0           0  after h1 node killed, at 8.0 s",
+    ]
+    evidence = verdict.as_json()["evidence"]
+    assert (evidence["answered"], evidence["refused"], evidence["unanswered"]) == (21, 1, 2)
+    assert evidence["clients"]["b"] == {"answered": 1, "refused": 1, "unanswered": 2}
+    assert [(one["began"], one["answered"]) for one in evidence["faults"]] == [(2, 4), (8, 5)]
+
+
+def test_many_clients_and_faults_fit_a_screen() -> None:
+    """Expect the table to keep the client with the fewest answers, and the JSON to keep all."""
+    history = [one for n in range(100) for one in pairs(range(n, n + 1), client=f"c{n}")]
+    history += dead(range(2), client="silent")
+    verdict = judge(history, faults=[fault(n, n + 0.5) for n in range(100)])
+    lines = str(verdict).splitlines()
+    assert len(lines) < 20
+    assert ["0", "0", "4", "silent"] in map(str.split, lines)
+    assert len(verdict.as_json()["evidence"]["clients"]) == 101

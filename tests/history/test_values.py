@@ -1,0 +1,112 @@
+"""Right systems are not accused for the types of their values, and wrong ones are."""
+
+from __future__ import annotations
+
+from collections import deque
+from decimal import Decimal
+from enum import IntEnum, StrEnum
+from fractions import Fraction
+from typing import Any
+
+import pytest
+
+from faultline.history.judges import judge
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
+from faultline.history.values import plain
+from faultline.history.verdict import Verdict
+
+
+def judged(*steps: tuple[Any, ...]) -> Verdict:
+    """Judge steps of (kind, value, result, client) in turn, after a trip through a file."""
+    lines = []
+    for at, (kind, value, *rest) in enumerate(steps, 1):
+        result, client = *rest, *(OK, "a")[len(rest) :]
+        lines.append(Operation(client, kind, "x", at, at + 0.5, result, plain(value)).line())
+    verdict = judge(read("\n".join(lines)))
+    assert str(verdict).startswith(verdict.verdict)
+    return verdict
+
+
+@pytest.mark.parametrize(
+    ("written", "found"),
+    [
+        (1, 1.0),
+        (1, True),
+        (1, Decimal("1.00")),
+        (0.1, Decimal("0.10")),
+        (0.5, Fraction(1, 2)),
+        (1, IntEnum("Level", "LOW").LOW),
+        ("low", StrEnum("Level", "LOW").LOW),
+        (float("nan"), float("nan")),
+        ("é", "é".encode()),
+        (b"a", bytearray(b"a")),
+        (b"\xff", memoryview(b"\xff")),
+        ((1, 2), deque([1.0, 2])),
+        ({0, 8}, frozenset([8, 0])),
+        ({"a": "1", "b": 2}, {b"b": 2.0, b"a": b"1"}),
+        ({1: "a", (2, 3): "b"}, {(2, 3): "b", 1.0: "a"}),
+    ],
+)
+def test_equal_values(written: Any, found: Any) -> None:
+    assert judged(("write", written), ("read", found))
+
+
+@pytest.mark.parametrize(
+    ("written", "found"),
+    [
+        (1, 1.5),
+        (2**63, 2**63 + 1),
+        (Decimal("0.1"), Decimal("0.10000000000000000001")),
+        (b"\xff", b"\\xff"),
+        ([1, 2], [2, 1]),
+    ],
+)
+def test_different_values(written: Any, found: Any) -> None:
+    assert judged(("write", written), ("read", found)).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("steps", "reason"),
+    [
+        ([("write", object()), ("read", object())], "which cannot be compared"),
+        ([("add", [object()]), ("read_all", [[object()]])], "which cannot be compared"),
+        ([("write", 1), ("read", b"1")], "the number 1, and read as text"),
+        ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5, and read as text"),
+        ([("add", 1), ("read_all", 1)], "a read of x gave 1"),
+        ([("add", "ab"), ("read_all", "ab")], "a read of x gave 'ab'"),
+    ],
+)
+def test_values_that_cannot_be_compared(steps: list[tuple[Any, ...]], reason: str) -> None:
+    verdict = judged(*steps)
+    assert verdict.verdict == "unknown"
+    assert reason in verdict.reason
+
+
+@pytest.mark.parametrize("elements", [{1: "a"}.keys(), map(int, [b"1"]), deque([1]), range(1, 2)])
+def test_any_collection_is_a_set(elements: Any) -> None:
+    assert judged(("add", 1), ("read_all", elements))
+
+
+def test_the_last_read_of_each_client_counts() -> None:
+    polled = [("add", 1), ("add", 2), ("read_all", [1]), ("read_all", [1, 2])]
+    assert judged(*polled)
+    behind = judged(*polled[:2], ("read_all", [1], OK, "b"), *polled[2:])
+    assert (behind.verdict, [add.value for add in behind.lost]) == ("invalid", [2])
+    # An element that a read has shown must stay, though its add had no answer.
+    shown = [("add", 1), ("add", 2, UNKNOWN), ("read_all", [1, 2]), ("read_all", [1])]
+    assert judged(*shown).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("steps", "said"),
+    [
+        ([("add", 1), ("read_all", [1, 1, 1])], "x has 3 copies of 1, more than were added"),
+        ([("add", 1, FAIL), ("read_all", [1])], "add x 1 (refused)"),
+        ([("read_all", [1]), ("add", 1), ("read_all", [1])], "x has 1, which nobody added"),
+        ([("add", 1), ("read_all", None)], "x has lost 1 of 1"),
+    ],
+)
+def test_a_wrong_set(steps: list[tuple[Any, ...]], said: str) -> None:
+    verdict = judged(*steps)
+    assert verdict.verdict == "invalid"
+    assert said in str(verdict)
