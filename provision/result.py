@@ -11,7 +11,6 @@ from typing import Generic, TextIO, TypeVar
 from provision.exit_codes import UsageError
 
 A_co = TypeVar("A_co", bound=Mapping[str, object], covariant=True)
-A = TypeVar("A", bound=Mapping[str, object])
 T = TypeVar("T")
 
 
@@ -30,13 +29,6 @@ class Result(Generic[A_co]):
     failed: str = ""
     unknown: str = ""
     passed_on: int | None = None
-
-    @classmethod
-    def of_verdict(cls, verdict: str, answer: A, lines: list[str]) -> Result[A]:
-        """Return the result of a check that is valid, invalid or unknown, as ``lines`` explain."""
-        reason = "\n".join(lines)
-        failed, unknown = verdict == "invalid", verdict not in ("valid", "invalid")
-        return Result(answer, lines, reason * failed, reason * unknown)
 
 
 class Verbatim(str):

@@ -17,15 +17,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
 from typing import Any
 
 from faultline.chaos.scenario import NONE
+from faultline.history.doubts import last_fault
+from faultline.history.evidence import Circumstances, Fault, gather
 from faultline.history.operation import OK, UNKNOWN, Operation
+from faultline.history.verdict import INVALID, Verdict
 
-VALID, INVALID = "valid", "invalid"
 #: The value of a job's revisions if they may take text away: its earlier counts may be greater.
 SHRINKS = "shrinks"
 
@@ -204,25 +206,49 @@ def _of_run(history: Sequence[Operation]) -> dict[str, tuple[Checker, str]]:
     return counts | (OWN_PROGRAMS if "ready" in kinds else {}) | LEFTOVERS
 
 
+def client_reads(history: Sequence[Operation]) -> list[Operation]:
+    """Return the reads of the clients, without those of map-reduce jobs that did not exist yet."""
+    return [
+        operation
+        for operation in history
+        if operation.kind == "read"
+        and (operation.result == OK or not str(operation.value).startswith("no job"))
+    ]
+
+
+def _in_force(fault: Operation) -> Fault:
+    """Return a fault that took effect as `fab faults` would list it."""
+    until = fault.value.get("until", 0)
+    ended = until if until > fault.ended + 0.01 else fault.began  # a kill is over at once
+    return {"began": fault.began, "ended": ended, "host": "", "target": "", "text": fault.of}
+
+
 def judge(history: Sequence[Operation]) -> dict[str, Any]:
-    """Return {"verdict": valid, invalid or unknown, "findings": {checker: [error, ...]},
+    """Return a verdict as JSON, with {"findings": {checker: [error, ...]},
     "seen": {checker: number of comparisons}, "unseen": {checker: [what it could not compare]}}.
 
     A run is valid only if every checker compared something and missed nothing. It proves nothing if
-    faults were planned and none took effect.
+    faults were planned and none took effect, or if no read was answered after the last one began.
     """
     checks = {name: checker(history) for name, (checker, _) in _of_run(history).items()}
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
     planned = faults(history)
-    is_tested = not planned or any(fault.result == OK for fault in planned)
-    is_seen = not any(check.unseen for check in checks.values())
-    verdict = VALID if is_seen and is_tested else UNKNOWN
-    if any(check.wrong for check in checks.values()):
-        verdict = INVALID
+    hits = [_in_force(fault) for fault in planned if fault.result == OK]
+    finals = [replace(one, kind="read") for one in history if one.kind == "final"]
+    asked = [*client_reads(history), *finals]
+    evidence = gather(asked, Circumstances(hits))
+    doubt, note = last_fault(asked, evidence) if asked else ("", "")
+    if planned and not hits:
+        doubt = "no fault took effect, so the run proves nothing"
+    verdict = Verdict.of(
+        [text for check in checks.values() for text in check.wrong],
+        [*filter(None, [doubt]), *(text for check in checks.values() for text in check.unseen)],
+        "every check is right",
+    )
     return {
-        "verdict": verdict,
+        **replace(verdict, evidence=replace(evidence, notes=[note] if note else [])).as_json(),
         "findings": {name: check.wrong for name, check in checks.items()},
         "seen": {name: check.seen for name, check in checks.items()},
         "unseen": {name: check.unseen for name, check in checks.items()},

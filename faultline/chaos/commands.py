@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import TypedDict, cast
 
-from faultline.chaos import checkers, scenario
+from faultline.chaos import scenario
 from faultline.chaos.judgement import Judgement, judged, lines
 from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
@@ -15,6 +16,7 @@ from faultline.chaos.trials import SCENARIO, trials
 from faultline.control.runs.folder import HISTORY, Run, RunError, RunFolders
 from faultline.history import operation as history
 from faultline.history.judges import judge
+from faultline.history.verdict import INVALID, VALID, Verdict
 from provision.connect.factory import abilities
 from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
@@ -29,11 +31,8 @@ class Judgements(TypedDict):
     runs: list[Judgement]
 
 
-class Checked(Judgement, total=False):
-    """A run of `record-history` has ``run``, ``verdict`` and these instead."""
-
-    reason: str
-    witness: list[dict[str, Any]]
+class Checked(Judgement):
+    """A run of `record-history` has only ``run`` and the keys of a verdict."""
 
 
 def chaos(
@@ -87,10 +86,11 @@ def chaos(
             judgements.append(judgement | {"seed": None if written else first + number})
             if listener.is_person:
                 listener.say("\n".join(lines(judgements[-1])))
-    bad = [one for one in judgements if one["verdict"] != checkers.VALID]
-    reason = "\n".join(line for one in bad for line in lines(one))
-    is_invalid = any(one["verdict"] == checkers.INVALID for one in bad)
-    return Result(Judgements(runs=judgements), (), reason * is_invalid, reason * (not is_invalid))
+    bad = [one for one in judgements if one["verdict"] != VALID]
+    wrong = [one["reason"] for one in bad if one["verdict"] == INVALID]
+    worst = Verdict.of(wrong, [one["reason"] for one in bad])
+    result = worst.result(Judgements(runs=judgements), [text for one in bad for text in lines(one)])
+    return replace(result, text=())  # people have read it after each run
 
 
 def check(inventory: Inventory, name: Typed) -> Result[Checked]:
@@ -101,8 +101,8 @@ def check(inventory: Inventory, name: Typed) -> Result[Checked]:
         verdict = judge(history.read(recorded, HISTORY), **run.facts.get("given", {}))
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
         return verdict.result(cast(Checked, answer), [text])
-    found = cast(Checked, judged(run.name, recorded))
-    return Result.of_verdict(found["verdict"], found, ["\n".join(lines(found))])
+    found = judged(run.name, recorded)
+    return Verdict(found["verdict"], found["reason"]).result(found, ["\n".join(lines(found))])
 
 
 def _latest(run_folders: RunFolders) -> Run:

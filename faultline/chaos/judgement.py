@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import NotRequired, TypedDict, cast
+from typing import Any, NotRequired, TypedDict, cast
 
 from faultline.chaos import checkers
 from faultline.control.formats import plural
 from faultline.control.runs.folder import HISTORY
 from faultline.history import operation as history
+from faultline.history.evidence import Evidence
+from faultline.history.verdict import UNKNOWN
 
 #: Maximum number of findings to print for each checker.
 SHOWN = 5
@@ -23,6 +25,9 @@ class Judgement(TypedDict):
 
     run: str
     verdict: str
+    reason: str
+    witness: list[dict[str, Any]]
+    evidence: dict[str, Any]
     findings: dict[str, list[str]]
     seen: dict[str, int]
     unseen: dict[str, list[str]]
@@ -40,7 +45,7 @@ def judged(run: str, text: str) -> Judgement:
     """Judge the history of a run. Raises UsageError if it is damaged."""
     operations = history.read(text, HISTORY)
     faults = checkers.faults(operations)
-    reads = [operation for operation in operations if operation.kind == "read"]
+    reads = checkers.client_reads(operations)
     failed = [
         step for step in operations if step.process == "nemesis" and step.result != history.OK
     ]
@@ -54,10 +59,7 @@ def judged(run: str, text: str) -> Judgement:
             f"{step.of}: {(step.value or {}).get('error', 'interrupted')}" for step in failed
         ],
         "reads": sum(read.result == history.OK for read in reads),
-        # Clients ask for the jobs of map-reduce before these exist.
-        "failed_reads": sum(
-            read.result != history.OK and not str(read.value).startswith("no job") for read in reads
-        ),
+        "failed_reads": sum(read.result != history.OK for read in reads),
         "figures": next(ends, None) or {},
     }
     return cast(Judgement, found)
@@ -75,8 +77,8 @@ def lines(judged: Judgement) -> list[str]:
     texts += [f"  failed {text}" for text in judged["failed"]]
     if figures := judged["figures"]:
         texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
-    if judged["failed"] and not faults:
-        texts.append("  unknown  no fault took effect, so the run proves nothing")
+    if judged["verdict"] == UNKNOWN:
+        texts.append(f"  unknown  {judged['reason']}")
     for checker, findings in judged["findings"].items():
         unseen = judged["unseen"][checker]
         result = "wrong" if findings else "unknown" if unseen else "right"
@@ -86,6 +88,8 @@ def lines(judged: Judgement) -> list[str]:
             texts += [f"           {text}" for text in reasons[:SHOWN]]
             if len(reasons) > SHOWN:
                 texts.append(f"           and {len(reasons) - SHOWN} more")
+    if has_work:
+        texts += Evidence.of_json(judged["evidence"]).lines(0)
     if "smallest" in judged:
         texts.append(f"smallest scenario that fails: fab chaos --schedule {judged['smallest']}")
     return texts

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from faultline.chaos.checkers import INVALID, READY
+from faultline.chaos.checkers import READY
 from faultline.chaos.judgement import Judgement, judged
 from faultline.chaos.run import Run
 from faultline.chaos.scenario import LONGEST, NONE, Scenario, Step
@@ -19,6 +19,7 @@ from faultline.chaos.work import Files
 from faultline.control.formats import plural
 from faultline.control.runs.folder import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.history.shrinking import shrink
+from faultline.history.verdict import INVALID
 from provision.build.cache import version
 from provision.inventory.model import Inventory
 from provision.result import Listener

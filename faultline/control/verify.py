@@ -27,6 +27,7 @@ from faultline.control.jobs.finding import require
 from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_state import ask, job_state
 from faultline.control.mapreduce import verifying
+from faultline.history import verdict as verdicts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -41,7 +42,9 @@ EARLIER = "unrecognized arguments"
 
 
 class Verdict(TypedDict, total=False):
-    """``reason`` says what could not be compared. ``replicas`` has each one's numbers of compared
+    """A verdict (history/verdict.py) as JSON. Its evidence is the comparison.
+
+    ``reason`` says what could not be compared. ``replicas`` has each one's numbers of compared
     words, and ``differences`` lists [replica, form, word, expected, found].
 
     A map-reduce job has the ``output``, its number of ``parts``, and the parts that differ.
@@ -82,7 +85,7 @@ def verify(
     """
     spec = require(cluster, name)
     answer: Verdict = {
-        "verdict": "unknown",
+        "verdict": verdicts.UNKNOWN,
         "job": spec.name,
         "words": 0,
         "tokens": 0,
@@ -120,15 +123,12 @@ def verify(
         answer["replicas"][replica] = {key: result[key] for key in ("merged", "published")}
         answer["replicas"][replica]["different"] = result["different"]
         answer["differences"] += [[replica, *row] for row in result["differences"]]
-    answer["reason"] = "; ".join(failures)
-    if any(result["different"] for result in answer["replicas"].values()):
-        answer["verdict"] = "invalid"
-        alike = len({result["different"] for result in answer["replicas"].values()}) == 1
-        if alike and (reason := _changed_input(cluster, spec)):
-            answer |= {"verdict": "unknown", "reason": reason}
-    elif not failures:
-        answer["verdict"] = "valid"
-    return answer
+    wrong = [name for name, result in answer["replicas"].items() if result["different"]]
+    alike = len({result["different"] for result in answer["replicas"].values()}) == 1
+    if wrong and alike and (reason := _changed_input(cluster, spec)):
+        wrong, failures = [], [reason]
+    verdict = verdicts.Verdict.of(wrong, failures).verdict
+    return answer | {"verdict": verdict, "reason": "; ".join(failures)}
 
 
 def _changed_input(cluster: Cluster, spec: JobSpec) -> str:

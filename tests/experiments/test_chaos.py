@@ -106,6 +106,21 @@ def test_a_run_whose_faults_all_failed_proves_nothing() -> None:
     assert judge(run(failed, *READS, KILLED, FINAL))["verdict"] == "valid"
 
 
+def test_a_run_has_the_evidence_of_a_history() -> None:
+    """Given a Redis that is stopped from 2 s to 5 s. Expect the reads of that time to be counted,
+    and no verdict on a fault that began after the last read."""
+    stopped = replace(KILLED, of="stop-redis", value={"forgets": ["h1"], "until": 5})
+    away = Operation("h1", "read", "j", 4, 4, FAIL, "away")
+    evidence = judge(run(*READS, stopped, away, FINAL))["evidence"]
+    assert evidence["clients"] == {"h1": {"answered": 3, "refused": 0, "unanswered": 1}}
+    assert [(one["text"], one["answered"], one["unanswered"]) for one in evidence["faults"]] == [
+        ("stop-redis", 0, 1)
+    ]
+    late = judge(run(*READS, FINAL, replace(KILLED, began=8.5, ended=8.6)))
+    assert late["verdict"] == "unknown"
+    assert late["reason"].startswith("every fault began after the last operation")
+
+
 def test_a_fault_took_effect_where_its_command_did_not_fail() -> None:
     h1, h2 = ({"host": host, "target": "worker-0"} for host in ("h1", "h2"))
     errors = [{"target": "h1 worker-0", "error": "no effect"}]

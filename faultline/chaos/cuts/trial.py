@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from faultline.chaos.checkers import INVALID, VALID
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Trial, words
 from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.trials import SCENARIO, Runner
 from faultline.faults.network.topology import Cuts, representative
+from faultline.history.verdict import INVALID, VALID
 from provision.exit_codes import CommandError
 
 TRIES = 3

@@ -8,6 +8,7 @@ from pathlib import Path
 from faultline.control.cluster import Answer, Cluster, HostError
 from faultline.control.mapreduce import output
 from faultline.control.mapreduce.hosts import ask, has_output_here
+from faultline.history.verdict import UNKNOWN, Verdict
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
 
@@ -20,7 +21,7 @@ def verify(cluster: Cluster, spec: JobSpec, report: Callable[[str], None]) -> An
     """
     tasks = spec.tasks
     assert tasks  # noqa: S101 - narrows the type
-    answer = {"verdict": "unknown", "output": tasks.output, "parts": 0, "differences": []}
+    answer = {"verdict": UNKNOWN, "output": tasks.output, "parts": 0, "differences": []}
     if tasks.kind == "map":
         reason = "it did map tasks only; verify the job of the reduce tasks, which has the output"
         return {**answer, "reason": reason}
@@ -42,7 +43,7 @@ def verify(cluster: Cluster, spec: JobSpec, report: Callable[[str], None]) -> An
     differences = [name for name in names if expected.get(name) != actual.get(name)]
     return {
         **answer,
-        "verdict": "invalid" if differences else "valid",
+        "verdict": Verdict.of(differences, ()).verdict,
         "parts": len(expected),
         "differences": differences,
         "reason": "",

@@ -12,6 +12,7 @@ from faultline.control import read_repair as repairing
 from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import plural
 from faultline.control.read_repair import Repair, repair_lines
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from provision.exit_codes import CommandError, UsageError
 from provision.inventory.model import Inventory
 from provision.result import Listener, Result, reasons
@@ -61,8 +62,8 @@ def merge(
     if job and not answer["jobs"]:
         raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
     lines = merge_replicas.between_lines(answer, sources, targets)
-    verdict = "unknown" if answer["unreachable"] else "valid" if answer["agreed"] else "invalid"
-    return Result.of_verdict(verdict, answer, lines)
+    verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
+    return Verdict(verdict, "").result(answer, lines)
 
 
 def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Transfer]:

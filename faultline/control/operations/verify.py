@@ -13,6 +13,7 @@ from faultline.control.jobs import finding
 from faultline.control.runs import recording
 from faultline.control.stream import sample
 from faultline.control.verify import Verdict
+from faultline.history import verdict as verdicts
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.result import Listener, Result
@@ -31,7 +32,7 @@ def verify(
     recording.note_verdict(inventory, answer["job"], answer, listener)
     seconds = time.monotonic() - started
     lines = [_output_line(answer)] if "parts" in answer else verdict_lines(answer, seconds)
-    return Result.of_verdict(answer["verdict"], answer, lines)
+    return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines)
 
 
 def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
