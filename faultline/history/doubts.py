@@ -13,8 +13,8 @@ from faultline.history.evidence import Evidence
 from faultline.history.operation import FAIL, OK, READS, Operation
 from faultline.history.values import canonical
 
-#: This many operations of a client or key may go without success by chance.
-FEW = 2
+#: By chance a client's last operations may have no answer, and a key's changes may all be unseen.
+LAST_TRIES, UNSEEN_CHANGES = 2, 10
 #: A shorter time without answers, in seconds, is no outage.
 OUTAGE_SECONDS = 0.2
 #: A fault that began more seconds before the last operation is never excused.
@@ -79,7 +79,7 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     last = max((one.ended for one in operations if one.result == OK), default=math.inf)
     vain = [one for one in operations if one.began > last and not is_heard(one)]
     clients = {one.process for one in vain}
-    if len(vain) <= min(FEW * len(clients), len(operations) - len(vain)):
+    if len(vain) <= min(LAST_TRIES * len(clients), len(operations) - len(vain)):
         return ""
     seconds = max(one.began for one in vain) - min(one.began for one in vain)
     earlier = _longest_outage([one for one in operations if one.ended <= last])

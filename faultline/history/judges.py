@@ -158,6 +158,6 @@ def _unseen_changes(keys: Keys) -> Iterator[str]:
     with_seen = {is_set for is_set, _ in keys.keys() - unseen}
     for (is_set, name), operations in unseen.items():
         changes = [one for one in operations if one.kind not in READS]
-        if len(changes) > (doubts.FEW if is_set in with_seen else 0):
+        if len(changes) > (doubts.UNSEEN_CHANGES if is_set in with_seen else 0):
             error = doubts.first_error(changes)
             yield f"no read saw a change of {name} ({len(changes):,} tried){error}"

@@ -63,6 +63,11 @@ WAITED = replace(done(2, "write", "late", UNKNOWN), ended=4)
             {},
             "no read saw a change of x (5 tried): down",
         ),
+        (
+            [*SOUND, replace(EMPTY, of="y"), *(done(n, "write", n, key="y") for n in range(11))],
+            {},
+            "no read saw a change of y (11 tried)",
+        ),
         (dead(range(2), client="b") + SOUND, {}, "client b never had an answer: down"),
         ([done(0, "read", None, FAIL, "b"), *SOUND], {"clients": "ab"}, "client b never had"),
         (SOUND, {"clients": ["a", "b"]}, "client b recorded no operation"),
