@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -19,9 +19,14 @@ from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
 from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
+from provision.inventory.units import Listed, count, duration, number
+from provision.named_inventory import named_hosts
 
 if TYPE_CHECKING:
+    from faultline.clients.block import Clients
+    from faultline.clients.process import ClientHistory, Host
     from faultline.connection import Connection
+    from faultline.history.recording import NoAnswer
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -50,11 +55,51 @@ class Cluster(CoreCluster, StudyCommands):
 
         return Connection(self._inventory, host)
 
+    def clients(
+        self,
+        function: Callable[[ClientHistory, Host], object],
+        *,
+        hosts: Listed = None,
+        per_host: int = 1,
+        rate: float = 50,
+        no_answer: NoAnswer = (),
+        timeout: float = 20,
+    ) -> AbstractContextManager[Clients]:
+        """Run `function(history, host)` in a process on each host, for the length of the block.
+
+        The function loops over `history.values()`, at most ``rate`` times a second. The block
+        begins after each client's first round, and yields the history of all. At its end, clients
+        have ``timeout`` seconds to leave their loops, as many for the rest, and are then killed.
+        ``no_answer`` is as for `History`. Raises Error if a client fails, with its traceback.
+        """
+        __tracebackhide__ = True
+        from faultline.clients.block import clients  # noqa: PLC0415 - few programs need it
+
+        inventory = self._inventory
+        if not abilities(inventory).is_local:
+            raise Error(
+                "hosts over SSH are other machines: record threads here by faultline.History"
+            )
+        try:
+            chosen = named_hosts(inventory, "hosts", hosts)
+            per_host = count(1, 100).option("per_host", per_host)
+            rate = number(0.01, 1e6).option("rate", rate)
+            timeout = duration(0.1).option("timeout", timeout)
+        except CommandError as error:
+            raise Error(str(error)) from None
+        places = {
+            f"{host.name}.{number}" if per_host > 1 else host.name: host.name
+            for host in chosen
+            for number in range(1, per_host + 1)
+        }
+        return clients(self, inventory, function, places, no_answer, rate, timeout)
+
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:
         """Have the sockets that this thread makes in the block belong to a host's network.
 
-        They go on working after the block, in any thread. Raises Error if the host is not in sight.
+        They go on working after the block, in any thread. A library's own threads and pools stay
+        where they began: `clients` has no such limit. Raises Error if the host is not in sight.
         """
         __tracebackhide__ = True  # pytest then shows the caller's line
         hosts, asyncio = self._inventory, sys.modules.get("asyncio")

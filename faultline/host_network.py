@@ -6,7 +6,7 @@ import errno
 import os
 import socket
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from fcntl import ioctl
 from pathlib import Path
@@ -104,10 +104,10 @@ def _init_inside(
 
 
 @contextmanager
-def guarded(reasons: Mapping[str, str]) -> Iterator[None]:
+def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
     """Refuse connections to hosts by Python's sockets outside: they would leave this machine.
 
-    ``reasons`` has the error's message for each address.
+    ``reasons`` has the error's message for each address, and ``tell`` gets it too: clients hide it.
     """
     home = os.stat("/proc/self/ns/net").st_ino
     if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
@@ -116,6 +116,7 @@ def guarded(reasons: Mapping[str, str]) -> Iterator[None]:
 
     def connect(self: socket.socket, address: Any) -> None:
         if isinstance(address, tuple) and address[0] in reasons and _network(self) in (None, home):
+            tell(reasons[address[0]])
             raise OSError(errno.ENETUNREACH, reasons[address[0]])
         super(socket.socket, self).connect(address)
 

@@ -6,22 +6,32 @@ pytest loads this module at each start, so all else is imported when a test uses
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Generator, Iterator
+from contextlib import closing
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
     from faultline import Cluster
-    from faultline.session_cluster import SessionCluster
+    from faultline.session_cluster import Clusters, SessionCluster  # noqa: F401 - in USED
 
 FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
 USED = pytest.StashKey["SessionCluster"]()
+SHOWN_EXITS = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
         INVENTORY, f"inventory of {FIXTURE}, relative to this file (default: that of `fab`)"
+    )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", f"{INVENTORY}(path): inventory of {FIXTURE}, relative to the test's file"
     )
 
 
@@ -41,27 +51,43 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 @pytest.fixture(scope="session")
-def _faultline_session(pytestconfig: pytest.Config) -> Iterator[SessionCluster]:
-    from faultline.session_cluster import plain_errors, session_cluster  # noqa: PLC0415
+def _faultline_clusters() -> Iterator[Clusters]:
+    from faultline.session_cluster import Clusters  # noqa: PLC0415
 
-    name = pytestconfig.getini(INVENTORY)
-    folder = pytestconfig.inipath.parent if pytestconfig.inipath else pytestconfig.rootpath
-    path = folder / os.path.expanduser(name) if name else None
-    with plain_errors(), session_cluster(path) as session:
-        yield session
+    with closing(Clusters()) as clusters:
+        yield clusters
 
 
 @pytest.fixture
 def faultline_cluster(
-    _faultline_session: SessionCluster, request: pytest.FixtureRequest
+    _faultline_clusters: Clusters, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
     """The cluster of the inventory that `faultline_inventory` names, a `faultline.Cluster`.
 
-    Before each test all faults end, and your own programs start anew with empty folders.
+    Before each test all faults end, and your own programs start anew with empty folders. After it,
+    an exit of one that no fault caused is a warning.
     """
-    request.node.stash[USED] = _faultline_session
-    with _faultline_session.test() as cluster:
+    request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
+    with session.test() as cluster:
         yield cluster
+    if exits := session.exits():
+        text = "\n".join(["a program ended by itself:", *exits[:SHOWN_EXITS]])
+        more = f"\nand {len(exits) - SHOWN_EXITS:,} more" * (len(exits) > SHOWN_EXITS)
+        line = (request.node.location[1] or 0) + 1
+        warnings.warn_explicit(text + more, UserWarning, str(request.path), line)
+
+
+def _inventory(request: pytest.FixtureRequest) -> Path | None:
+    """Return the inventory that the test's marker names, or else pytest's configuration."""
+    config = request.config
+    if marker := request.node.get_closest_marker(INVENTORY):
+        if len(marker.args) != 1 or not isinstance(marker.args[0], str | os.PathLike):
+            pytest.fail(f'name one file: @pytest.mark.{INVENTORY}("store.toml")', pytrace=False)
+        name, folder = marker.args[0], request.path.parent
+    else:
+        name = config.getini(INVENTORY)
+        folder = config.inipath.parent if config.inipath else config.rootpath
+    return Path(os.path.normpath(folder / os.path.expanduser(name))) if name else None
 
 
 @pytest.hookimpl(wrapper=True)

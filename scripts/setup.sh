@@ -91,10 +91,10 @@ install_packages() {
         die "apt-get failed (full log: $log)"
     }
     rm -f "$log"
-    # Debian's packages also start a Redis and an etcd at each boot, which no cluster needs. Disable
+    # Debian's packages also start their servers at each boot, which no cluster needs. Disable
     # them, but only after a new installation: those that were here before are left alone.
     [ -d /run/systemd/system ] || return 0
-    for name in redis-server etcd-server; do
+    for name in redis-server etcd-server postgresql; do
         case " ${missing[*]} " in *" $name "*)
             as_root systemctl disable --quiet "${name/etcd-server/etcd}" || true ;;
         esac

@@ -228,6 +228,8 @@ class ResultCommands(Commands):
     def record_history(
         self,
         file: Annotated[File, "file that History.save wrote; its name is that of the run"] = None,
+        *,
+        logs: Annotated[File, "folder whose files *.log the run keeps too"] = None,
     ) -> "Result[Recorded]":
         """Judge a history, and keep it as a run with the faults of its time.
 
@@ -240,7 +242,7 @@ class ResultCommands(Commands):
         inventory = self._open()
         if not file:
             raise UsageError("FILE is missing: name a file that History.save has written")
-        return record_history(inventory, Path(file), self._listener)
+        return record_history(inventory, Path(file), self._listener, Path(logs) if logs else None)
 
     @command
     def runs(

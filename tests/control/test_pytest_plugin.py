@@ -70,3 +70,82 @@ def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
     assert "SIGSTOP" not in report
     assert re.search(r"log of node on h2 -+\nh2 begins\n[-=]", report), done.stdout
     assert not Path("/var/lib/faultline", name).exists()
+
+
+STORE = """
+[cluster]
+name = "{name}"
+counting = false
+hosts = 2
+[[programs]]
+name = "redis"
+command = "redis-server --protected-mode no"
+ready = "tcp:6379"
+"""
+THIN = """
+import os, signal, time
+import faultline, pytest, redis
+
+store = pytest.mark.faultline_inventory("../store.toml")
+
+def use(cluster, history, host):
+    client = redis.Redis(cluster.addresses[host], retry=None)
+    with history.write(host, "a"):
+        client.set("x", "a")
+    with history.read(host) as read:
+        read.value = client.get("x")
+
+@store
+def test_faults_come_too_late(faultline_cluster):
+    history = faultline.History()
+    with faultline_cluster.inside("h1"):
+        use(faultline_cluster, history, "h1")
+    assert history.judge()
+    faultline_cluster.kill(host="h1")
+    assert "unknown: every fault began after the last operation" in repr(history.judge())
+
+@store
+def test_inside_is_forgotten(faultline_cluster):
+    history = faultline.History(no_answer=redis.RedisError)
+    with history.write("h1", "b"):
+        redis.Redis(faultline_cluster.addresses["h2"], retry=None).set("x", "b")
+    with faultline_cluster.inside("h1"):
+        use(faultline_cluster, history, "h1")
+    assert "unknown: 198.18.0.2 is h2: connect in" in repr(history.judge())
+
+@store
+def test_a_program_dies(faultline_cluster):
+    began = time.time()
+    with faultline_cluster.inside("h2"):
+        pid = redis.Redis(faultline_cluster.addresses["h2"]).info()["process_id"]
+    os.kill(pid, signal.SIGKILL)
+    while all(one["at"] < began for one in faultline_cluster.faults()["exits"]):
+        assert time.time() < began + 60
+
+def test_the_shipped_inventory(faultline_cluster):
+    assert faultline_cluster.jobs()["jobs"] == []
+"""
+
+
+def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: Path) -> None:
+    """Given tests of a store, and one of the shipped inventory under the same name. Expect verdicts
+    to know faults and refused connections, and a warning of the one exit that no fault caused."""
+    require_root()
+    name = unique_name()
+    shipped = (CHECKOUT / "inventory.toml").read_text()
+    (tmp_path / "inventory.toml").write_text(shipped.replace('"lab"', f'"{name}"'))
+    (tmp_path / "store.toml").write_text(STORE.format(name=name))
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_thin.py").write_text(THIN)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "--strict-markers"],
+        cwd=tmp_path,
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert "= 4 passed" in done.stdout, done.stdout + done.stderr
+    assert done.stdout.count("a program ended by itself") == 1, done.stdout
+    assert re.search(r"itself:\n +[\d.]+ s  h2 redis: ended by SIGKILL", done.stdout), done.stdout
+    assert not Path("/var/lib/faultline", name).exists()

@@ -1,4 +1,4 @@
-"""The examples' own tests, as a user runs them, but on one cluster: to make one takes long."""
+"""The examples' own tests, as a user runs them."""
 
 from __future__ import annotations
 
@@ -11,42 +11,65 @@ from pathlib import Path
 
 import pytest
 
-from tests.end_to_end.test_upgrade import git, tree_of
+from tests.end_to_end.test_upgrade import tree_of
 from tests.machine import require_root
 from tests.netns import CHECKOUT, unique_name
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
 RELEASED = "0c88351"
-#: The released examples must pass unchanged. While they are today's, one run shows both.
-ARE_RELEASED = git("diff", "--quiet", RELEASED, "--", "examples").returncode == 0
 
 
-@pytest.mark.parametrize("commit", [""] if ARE_RELEASED else ["", RELEASED])
-def test_examples(commit: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Expect etcd to be linearizable, and kv to lose a write: its report begins with that write and
-    the read that misses it."""
+def run_pytest(folder: Path) -> str:
+    """Return what pytest prints in a folder."""
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest"],
+        cwd=folder,
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("example", "said"),
+    [
+        ("etcd", "= 1 passed in"),
+        ("kv", "\ninvalid: no order explains"),
+        ("postgres", "\ninvalid: no order explains"),
+        ("sentinel", "\ninvalid: s has lost"),
+    ],
+)
+def test_an_example(example: str, said: str, tmp_path: Path) -> None:
     require_root()
-    tree = tree_of(commit, tmp_path_factory.mktemp("released")) if commit else CHECKOUT
+    shutil.copytree(CHECKOUT / "examples" / example, tmp_path, dirs_exist_ok=True)
+    inventory = tmp_path / f"{example}.toml"
+    inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
+    printed = run_pytest(tmp_path)
+    assert said in printed, printed
+    assert "ended by itself" not in printed, printed
+    assert list(tmp_path.glob("runs/test_*/timeline.png"))
+
+
+def test_the_released_examples(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Given both on one cluster, as to make one takes long. Expect etcd to be linearizable, and kv
+    to lose a write: its report begins with that write and the read that misses it."""
+    require_root()
+    tree = tree_of(RELEASED, tmp_path_factory.mktemp("released"))
     for example in ("kv", "etcd"):  # the pytest.ini of etcd stays
         shutil.copytree(tree / "examples" / example, tmp_path, dirs_exist_ok=True)
     inventory = tmp_path / "etcd.toml"
     text = inventory.read_text().replace('name = "etcd"', f'name = "{unique_name()}"', 1)
     _, table, store = (tmp_path / "kv.toml").read_text().partition("[[programs]]")
     inventory.write_text(f"{text}\n{table}{store}")
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest"],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT), "SECONDS": "6"},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert "FAILED test_kv" in done.stdout, done.stdout + done.stderr
-    assert "= 1 failed, 1 passed" in done.stdout, done.stdout + done.stderr
+    printed = run_pytest(tmp_path)
+    assert "FAILED test_kv" in printed, printed
+    assert "= 1 failed, 1 passed" in printed, printed
     assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
-    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", done.stdout)
+    sections = re.findall(r"\n-+ (.+?) -+(?=\n)", printed)
     assert sections[:2] == [
         "verdict, with times since the test's begin",
         "faults since the test's begin",
     ]
-    assert re.search(r" s  client_2 +write h3 99\n.* s  MainThread +read h3: None\n", done.stdout)
+    assert re.search(r" s  client_2 +write h3 99\n.* s  MainThread +read h3: None\n", printed)

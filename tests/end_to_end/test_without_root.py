@@ -165,3 +165,11 @@ def test_a_user_who_can_make_no_namespaces_gets_plain_processes(student: Student
     student.types(".venv/bin/fab destroy --yes")
     poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
     assert not list(student.home.glob(".local/share/faultline/*/hosts"))
+
+
+@pytest.mark.needs("postgresql")
+def test_clients_with_a_library_in_c_need_no_root(student: Student) -> None:
+    """Expect plain pytest to reach PostgreSQL, which refuses root, and to find its stale reads."""
+    pytest_here = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
+    printed = student.types(pytest_here, code=1)
+    assert "\ninvalid: no order explains" in printed, printed

@@ -3,7 +3,12 @@
 from __future__ import annotations
 
 import json
+import multiprocessing
+import os
+import signal
 import threading
+import time
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -136,3 +141,60 @@ def test_a_line_that_is_refused(changed: dict[str, object], said: str) -> None:
     text = "\n".join(json.dumps({**line, "value": [1], **change}) for change in ({}, changed))
     with pytest.raises(UsageError, match=f"line 2: .*{said}"):
         read(text)
+
+
+def test_a_forked_child_records_too() -> None:
+    """Given a stale read in a child, and a child that is killed while it writes."""
+    history = faultline.History()
+
+    def in_child(work: Callable[[], None]) -> None:
+        child = multiprocessing.get_context("fork").Process(target=work)
+        child.start()
+        child.join()
+
+    def dies() -> None:
+        with history.write("x", 2):
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    def reads(value: int) -> None:
+        with history.read("x") as found:
+            found.value = value
+
+    with history.write("x", 1):
+        pass
+    in_child(dies)
+    reads(2)
+    assert history.judge()
+    in_child(lambda: reads(1))
+    assert history.judge().verdict == "invalid"
+
+
+def test_a_frozen_clock_hides_no_stale_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("time", "monotonic", "perf_counter"):  # as freezegun does
+        monkeypatch.setattr(time, name, lambda: 1.8e9)
+    history = faultline.History()
+    for value in (1, 2):
+        with history.write("x", value):
+            pass
+    with history.read("x") as found:
+        found.value = 1
+    assert history.judge().verdict == "invalid"
+
+
+def test_a_value_counts_as_it_was_given() -> None:
+    """MongoDB's client adds `_id` to the document that it writes."""
+    history, document = faultline.History(), {"a": 1}
+    with history.write(b"x", document):
+        document["_id"] = 7
+    with history.read("x") as found:
+        found.value = {"a": 1}
+    assert history.judge()
+
+
+def test_a_history_longer_than_one_read_of_its_file() -> None:
+    history = faultline.History()
+    values = [f"{number}é\t\n" * 3000 for number in range(60)]
+    for value in values:
+        with history.write("x", value):
+            pass
+    assert [one.value for one in read(history.lines())] == values

@@ -45,9 +45,11 @@ class Recorded(TypedDict):
     evidence: dict[str, Any]
 
 
-def record_history(inventory: Inventory, file: Path, listener: Listener) -> Result[Recorded]:
+def record_history(
+    inventory: Inventory, file: Path, listener: Listener, logs: Path | None = None
+) -> Result[Recorded]:
     """Return the verdict, which fails nothing."""
-    operations = _operations(file)
+    operations, texts = _operations(file), _logs(logs) if logs else {}
     start, end = _span(operations)
     with Hosts(inventory) as hosts:
         found, failed = divided(
@@ -57,7 +59,7 @@ def record_history(inventory: Inventory, file: Path, listener: Listener) -> Resu
     faults = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
     gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
     verdict = judge(operations, faults=faults, gaps=gaps)
-    path = keep_history(inventory, file.stem, operations, verdict, {}, missing)
+    path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
     for host, reason in missing.items():
         listener.warn(f"the faults of {host} are missing: {reason}")
     answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
@@ -106,6 +108,15 @@ def keep_history(
 def _span(operations: Sequence[Operation]) -> tuple[float, float]:
     start = min((operation.began for operation in operations), default=time.time())
     return start, max((operation.ended for operation in operations), default=start)
+
+
+def _logs(folder: Path) -> dict[str, str]:
+    """Read a folder's files that end in .log. Raises UsageError."""
+    try:
+        files = [path for path in folder.iterdir() if path.suffix == ".log"]
+        return {path.name: path.read_text(errors="replace") for path in files}
+    except OSError as error:
+        raise UsageError(f"--logs {error.filename}: {error.strerror}") from None
 
 
 def _operations(file: Path) -> list[Operation]:

@@ -1,0 +1,75 @@
+"""The operations of a history in a file that threads and processes append to.
+
+Each operation has a record from its begin and one from its end, so a process that is killed leaves
+all that it may have done. A record is a line: ID, BEGUN or ENDED, and the operation as JSON, each
+followed by a tab. One that was cut short lacks a tab.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import weakref
+from collections.abc import Callable
+from typing import NoReturn
+
+from faultline.history.operation import UNKNOWN
+from provision.connect.unnamed_file import unnamed_file
+
+BEGUN, ENDED = "begun", "ended"
+#: Bytes that are read at once.
+CHUNK = 1 << 20
+
+
+class Journal:
+    """A new journal, or that of an inherited file descriptor."""
+
+    def __init__(self, descriptor: int | None = None) -> None:
+        if descriptor is None:
+            with unnamed_file() as file:
+                descriptor = os.dup(file.fileno())
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
+        self.descriptor = descriptor
+        weakref.finalize(self, os.close, descriptor).atexit = False
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a History cannot be pickled: fork, or use cluster.clients()")
+
+    def append(self, identifier: str, state: str, line: str) -> None:
+        """Append a record by one write, into which the kernel mixes no other."""
+        record = f"\n{identifier}\t{state}\t{line}\t".encode()
+        if os.write(self.descriptor, record) < len(record):
+            raise MemoryError("no room is left for the history")
+
+    def lines(self, now: Callable[[], float]) -> list[str]:
+        """Return the operations in the order of their ends; last those that still run."""
+        ended, running = self._read()
+        return [*ended, *(_unanswered(line, ended=now()) for line in running.values())]
+
+    def end_running(self, prefix: str, now: float, error: str) -> None:
+        """End the operations of a dead process, whose IDs begin with ``prefix``."""
+        for identifier, line in self._read()[1].items():
+            if identifier.startswith(prefix):
+                self.append(identifier, ENDED, _unanswered(line, ended=now, error=error))
+
+    def _read(self) -> tuple[list[str], dict[str, str]]:
+        """Return the operations that have ended, and by ID those that have not."""
+        ended: list[str] = []
+        running: dict[str, str] = {}
+        size, rest = os.fstat(self.descriptor).st_size, b""
+        for offset in range(0, size + 1, CHUNK):
+            chunk = os.pread(self.descriptor, min(CHUNK, size - offset), offset)
+            records = (rest + chunk).split(b"\n")
+            rest = records.pop() if offset + CHUNK <= size else b""
+            for record in records:
+                match record.decode(errors="replace").split("\t"):
+                    case [identifier, state, line, ""] if state == BEGUN:
+                        running[identifier] = line
+                    case [identifier, _, line, ""] if running.pop(identifier, None):  # only once
+                        ended.append(line)
+        return ended, running
+
+
+def _unanswered(line: str, **fields: object) -> str:
+    return json.dumps(json.loads(line) | fields | {"result": UNKNOWN})

@@ -1,0 +1,155 @@
+"""`cluster.clients`: a process in each host, for the length of a block."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import socket
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import psutil
+import pytest
+import redis
+
+import faultline
+from faultline.history.operation import Operation, read
+from tests.netns import netns_cluster, poll
+
+pytestmark = pytest.mark.cluster
+REDIS = "redis-server --protected-mode no --port 7000"
+#: Its thread is shared by all who use this module in one process, as those of gRPC are.
+POOL = ThreadPoolExecutor(1)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[faultline.Cluster]:
+    """Two hosts; h1 has a Redis."""
+    folder = tmp_path_factory.mktemp("clients")
+    tables: dict[str, Any] = {
+        "programs": [{"name": "store", "command": REDIS, "hosts": ["h1"], "ready": "tcp:7000"}],
+        "runs": {"folder": str(folder / "runs")},
+    }
+    with netns_cluster(folder, 2, **tables) as made:
+        made.edit(lambda document: document["cluster"].update(counting=False))
+        made.fab("provision")
+        yield faultline.Cluster(made.path)
+
+
+def operations(history: faultline.History) -> list[Operation]:
+    return read(history.lines())
+
+
+def own_address(other: str) -> str:
+    with socket.create_connection((other, 7000), timeout=30) as connection:
+        return connection.getsockname()[0]
+
+
+def adds(history: Any, host: Any) -> None:
+
+    print("I am", POOL.submit(own_address, host.addresses["h1"]).result(), socket.gethostname())
+    store = redis.Redis(host.addresses["h1"], 7000, socket_timeout=0.3, retry=None)
+    for value in history.values():
+        with history.add("s", value):
+            store.sadd("s", value)
+    with history.read_all("s") as found:
+        found.value = redis.Redis(host.addresses["h1"], 7000).sscan_iter("s")
+
+
+def test_clients_are_in_their_hosts_and_kept_as_a_run(cluster: faultline.Cluster) -> None:
+    """Given two clients on each host, and a partition. Expect only those of h2 to feel it, unique
+    values, final reads after all adds, and a run with logs and timeline."""
+
+    def since(moment: float, result: str) -> set[str]:
+        ended = (one for one in operations(history) if one.result == "ok" or one.error)
+        return {one.process for one in ended if one.began > moment and one.result == result}
+
+    POOL.submit(int).result()  # its thread is outside the hosts
+    names = {"h1.1", "h1.2", "h2.1", "h2.2"}
+    with cluster.clients(adds, per_host=2, no_answer=redis.RedisError) as history:
+        assert since(0, "ok") | since(0, "unknown") == names
+        with cluster.partition(isolate="h2", for_="5m", unmeasured=True):
+            cut = history.now()
+            poll(lambda: since(cut, "unknown") >= {"h2.1", "h2.2"} and since(cut, "ok"))
+            assert since(cut, "ok") <= {"h1.1", "h1.2"}
+        healed = history.now()
+        poll(lambda: since(healed, "ok") == names)
+    verdict = history.judge()
+    assert verdict, verdict
+    assert verdict.evidence.faults
+    added = [one for one in operations(history) if one.kind == "add"]
+    reads = [one for one in operations(history) if one.kind == "read_all"]
+    assert len({one.value for one in added}) == len(added)
+    assert {one.process for one in reads} == names
+    assert max(one.ended for one in added) < min(one.began for one in reads)
+    assert history.run
+    assert (history.run / "client-h2.1.log").read_text() == "I am 198.18.0.2 h2\n"
+    assert "Ready to accept connections" in (history.run / "h1-store.log").read_text()
+    assert json.loads((history.run / "verdict.json").read_text())["verdict"] == "valid"
+    assert {path.suffix for path in history.run.glob("timeline.*")} == {".html", ".png"}
+
+
+def test_a_client_that_hangs_is_ended(
+    cluster: faultline.Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Expect its operation to be unknown, its place to be shown, and no process to stay."""
+
+    def hangs(history: Any, host: Any) -> None:
+        for number, value in enumerate(history.values()):
+            with history.write("x", value):
+                if number == 1:
+                    if not os.fork():
+                        (tmp_path / "new").write_text(str(os.getpid()))
+                        (tmp_path / "new").rename(tmp_path / "child")
+                    threading.Event().wait()
+
+    with cluster.clients(hangs, hosts="h2", timeout=0.5) as history:
+        poll((tmp_path / "child").exists)
+    assert [(one.value, one.result, one.error) for one in operations(history)] == [
+        ("h2-0", "ok", ""),
+        ("h2-1", "unknown", "its client was ended"),
+    ]
+    assert "client h2 was ended after 0.5 s" in caplog.text
+    assert re.search(r'test_clients.py", line \d+ in hangs', caplog.text)
+    child = int((tmp_path / "child").read_text())
+
+    def has_ended() -> bool:
+        try:
+            return psutil.Process(child).status() == psutil.STATUS_ZOMBIE
+        except psutil.NoSuchProcess:
+            return True
+
+    poll(has_ended)
+
+
+def test_a_mistake_of_a_client_fails_the_block(cluster: faultline.Cluster) -> None:
+    async def divides(history: Any, host: Any) -> None:
+        for _ in history.values():
+            pass
+        _ = 1 / (host.name == "h1")
+
+    with pytest.raises(faultline.Error) as raised, cluster.clients(divides):
+        pass
+    assert str(raised.value).startswith("client h2 failed:\nTraceback")
+    assert '1 / (host.name == "h1")' in str(raised.value)
+    assert str(raised.value).endswith("ZeroDivisionError: division by zero")
+    idle = pytest.raises(faultline.Error, match="no operation of h1, h2 is in the history")
+    with idle, cluster.clients(lambda history, host: None):
+        pass
+
+
+def test_what_is_refused_before_a_client_starts(cluster: faultline.Cluster) -> None:
+    lock = threading.Lock()
+    for function, options, said in (
+        (adds, {"hosts": ["h3"]}, "h3"),
+        (adds, {"rate": 0}, "rate '0': allowed is"),
+        (lambda host: None, {}, "a function of history and host"),
+        (lambda history, host: (yield), {}, "loops over history.values()"),
+        (lambda history, host: lock, {}, "make connections inside its function"),
+    ):
+        with pytest.raises(faultline.Error, match=said), cluster.clients(function, **options):
+            pass
