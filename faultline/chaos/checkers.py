@@ -8,7 +8,8 @@ Clients read every replica's splits and counts during the run and at its end. Th
 - a replica never has fewer splits than before, unless a fault in between may have lost some;
 - counts only grow until files change: no client read a greater count than the final one;
 - in the end every count equals that of a serial recount, as does the output of map-reduce;
-- every fault has ended, hosts are as they were provisioned, and the user's own programs are ready.
+- every fault has ended, hosts are as they were provisioned, and the user's own programs are ready;
+- none of these programs has ended, unless a fault ended it.
 
 If only the user's own clients run, there are no counts to check.
 """
@@ -193,17 +194,21 @@ READY = "every program is ready again"
 OWN_PROGRAMS: dict[str, tuple[Checker, str]] = {
     READY: (partial(found_on_hosts, kind="ready"), "host"),
 }
+EXITS: dict[str, tuple[Checker, str]] = {
+    "no program ends unless a fault ends it": (partial(found_on_hosts, kind="exits"), "host"),
+}
 LEFTOVERS: dict[str, tuple[Checker, str]] = {
     "every fault ends, and leaves nothing": (partial(found_on_hosts, kind="settled"), "host"),
 }
-CHECKERS = COUNTS | OWN_PROGRAMS | LEFTOVERS
+CHECKERS = COUNTS | OWN_PROGRAMS | EXITS | LEFTOVERS
 
 
 def _of_run(history: Sequence[Operation]) -> dict[str, tuple[Checker, str]]:
     """Return the checkers for what a run had: work that counts, and programs of the user's own."""
     kinds = {operation.kind for operation in history}
     counts = {} if NONE in kinds else COUNTS
-    return counts | (OWN_PROGRAMS if "ready" in kinds else {}) | LEFTOVERS
+    own = (OWN_PROGRAMS if "ready" in kinds else {}) | (EXITS if "exits" in kinds else {})
+    return counts | own | LEFTOVERS
 
 
 def client_reads(history: Sequence[Operation]) -> list[Operation]:

@@ -1,7 +1,8 @@
-"""Remains of a chaos run on the cluster: faults in force, changed hosts, and jobs."""
+"""Remains of a chaos run on the cluster: faults in force, changed hosts, exits, and jobs."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar, cast
@@ -73,6 +74,26 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
                 continue
             reasons = answer["not_ready"].get(name, {}).items()
             outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
+
+
+def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
+    """Record the exits on each of these hosts that no fault has caused during the run."""
+    zero = time.time() - history.now()
+    try:
+        answer: Mapping[str, Any] = cluster.faults(last=history.now())
+    except Error as error:
+        answer = error.answer if "exits" in error.answer else {"errors": {}, "failure": str(error)}
+    for name in hosts:
+        with history.operation("work", "exits", name) as outcome:
+            if problem := answer["errors"].get(name) or answer.get("failure"):
+                outcome.result, outcome.value = UNKNOWN, problem
+                continue
+            outcome.value = [
+                f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s:"
+                f" fab logs --host {name} --process {one['process']}"
+                for one in answer["exits"]
+                if one["host"] == name
+            ]
 
 
 def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:

@@ -89,6 +89,7 @@ class Run:
             if own:
                 self._show("waiting for your programs")
                 leftovers.await_programs(self._cluster, self._history, own)
+                leftovers.find_exits(self._cluster, self._history, own)
             leftovers.look(self._cluster, self._history, changed_before)
         except BaseException:
             self._heal()

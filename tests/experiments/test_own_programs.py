@@ -75,4 +75,4 @@ def test_chaos_judges_what_is_left(cluster: TestCluster, tmp_path: Path) -> None
     (run,) = cluster.json("chaos", "--schedule", str(scenario))["runs"]
     assert run["faults"] == {"kill": 1, "pause": 1, "partition": 1}
     assert run["verdict"] == "valid"
-    assert list(run["seen"].values()) == [3, 3]
+    assert list(run["seen"].values()) == [3, 3, 3]
