@@ -32,12 +32,18 @@ class Process(NamedTuple):
 
 def look(pid: int) -> Process:
     """Return the process as it is now, with the start 0 if there is none."""
-    # The second field is the program's name in parentheses, which may contain anything.
-    fields = read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
-    if not fields:
+    if not (fields := _stat(f"/proc/{pid}")):
         return Process(pid, 0, 0, "X", 0)
+    if fields[0] == b"Z" and int(fields[17]) > 1:  # only its first thread has ended
+        with suppress(OSError, IndexError):
+            fields[0] = _stat(f"/proc/{pid}/task/{os.listdir(f'/proc/{pid}/task')[-1]}")[0]
     waited_ns = (int(fields[13]) + int(fields[14])) * TICK_NS
     return Process(pid, int(fields[19]), int(fields[1]), fields[0].decode(), waited_ns)
+
+
+def _stat(folder: str) -> list[bytes]:
+    # The second field is the program's name in parentheses, which may contain anything.
+    return read(f"{folder}/stat").rpartition(b")")[2].split()
 
 
 def members(group: Path) -> list[Process]:
@@ -72,9 +78,9 @@ def resume(process: Process) -> None:
 
     The kernel keeps a second SIGSTOP pending until the process is continued.
     """
-    status = read(f"/proc/{process.pid}/status")
+    state, status = look(process.pid).state, read(f"/proc/{process.pid}/status")
     pending = int(status.partition(b"\nShdPnd:")[2].split(maxsplit=1)[0], 16) if status else 0
-    if b"\nState:\tT" not in status or not pending >> signal.SIGSTOP - 1 & 1:
+    if not pending >> signal.SIGSTOP - 1 & 1 or state != "T":
         send(signal.SIGCONT, process)
 
 

@@ -21,6 +21,7 @@ from provision.inventory.model import Host, Inventory
 
 #: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
 READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
+AGAIN_SECONDS = 0.3
 #: A program is broken if it ends for the third time, or later, this many seconds after the last one
 #: got ready: if no other is starting, and if only some that the inventory lists after it are.
 ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
@@ -77,12 +78,18 @@ def unready(
 
 
 def wait(
-    cluster: Hosts, hosts: Iterable[Host], seconds: float, *, every: bool = False
+    cluster: Hosts,
+    hosts: Iterable[Host],
+    seconds: float,
+    *,
+    every: bool = False,
+    twice: bool = False,
 ) -> tuple[Reasons, dict[str, Exception]]:
     """Wait until the programs of these hosts are ready, one is broken, or `seconds` are over.
 
     Return the reasons of those that are not ready, and the errors of hosts that do not answer. The
-    reason of a program that has ended has the last lines of its log.
+    reason of a program that has ended has the last lines of its log. With `twice` a host must be
+    ready again after a moment: a daemon answers until its keeper sees the main process end.
     """
     inventory, deadline = cluster.inventory, time.monotonic() + seconds
     waiting, watch = list(hosts), _Watch(inventory)
@@ -90,7 +97,11 @@ def wait(
 
     def ask(host: Host) -> dict[str, str]:
         left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
-        return unready(cluster.connector(host), inventory, host, left, every=every)
+        reasons = unready(cluster.connector(host), inventory, host, left, every=every)
+        if twice and not reasons:
+            time.sleep(AGAIN_SECONDS)
+            return unready(cluster.connector(host), inventory, host, 0, every=every)
+        return reasons
 
     while True:
         answers, failed = divided(cluster.each(ask, waiting))

@@ -77,6 +77,12 @@ def main_process(pid: int) -> int:
     return members[0].pid if members else pid
 
 
+def of(main: Member) -> Family:
+    """Return the processes of a program. Its keeper is none: that must end a paused program."""
+    keeper = look(main.parent) if is_keeper(main.parent) else None
+    return Family(keeper or main, with_top=not keeper)
+
+
 def send(number: signal.Signals, pid: int, start: int) -> bool:
     """Send STOP, CONT or KILL to the program of a main process; False when that process is gone.
 
@@ -85,23 +91,21 @@ def send(number: signal.Signals, pid: int, start: int) -> bool:
     """
     if not (main := look(pid)) or main.start != start or not main.lives:
         return False
-    # The keeper gets none of these signals: it must be able to end a paused program.
-    top = (look(main.parent) if is_keeper(main.parent) else None) or main
-    family = Family(top, with_top=top is main)
+    family = of(main)
     if number == signal.SIGSTOP:
         family.pause()
     elif number == signal.SIGCONT:
         for member in reversed(family.members()):  # so no parent sees a child that is stopped
             member.send(number)
-    elif top is main:
+    elif family.with_top:
         family.kill()
     else:
-        top.send(KILL_PROGRAM)
+        family.top.send(KILL_PROGRAM)
         family.kill()
         # For supervisord the program runs until then.
         deadline = time.monotonic() + processes.EFFECT_SECONDS
-        while _left([top]):
-            _wait(deadline, number, family.members() or [top])
+        while _left([family.top]):
+            _wait(deadline, number, family.members() or [family.top])
     return True
 
 

@@ -28,7 +28,7 @@ from typing import NoReturn
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 
-from . import family, history
+from . import family, history, processes
 from .family import KILL_PROGRAM, STOP_SECONDS, Family
 
 PR_SET_CHILD_SUBREAPER = 36
@@ -71,9 +71,11 @@ class Keeper:
         with suppress(GroupError, OSError):  # the command tries it too, and says why it fails
             groups = hierarchy()
             # A keeper that ends in order removes this file.
-            if self._mark.exists() and (left := groups.pids(self._group)):
-                for member in filter(None, map(family.look, left)):
-                    Family(member, with_top=True).kill()
+            if self._mark.exists() and groups.pids(self._group):
+                while left := groups.pids(self._group):  # they may fork
+                    for member in filter(None, map(family.look, left)):
+                        member.send(signal.SIGKILL)
+                    time.sleep(processes.POLL_SECONDS)
                 self._record("ended because its keeper was killed")
             self._mark.touch()
             groups.enter(self._group, os.getpid())

@@ -19,7 +19,7 @@ import sys
 import time
 from contextlib import suppress
 
-from . import processes, supervised
+from . import family, processes, supervised
 
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
 #: For so many seconds after a new start, a reason says when the program ended.
@@ -44,7 +44,7 @@ def reason(data: str, check: str) -> str:
         return _not_found(f"{data}/log/{name}.log") or f"does not run{ended}"
     if not pid:
         return "does not run"
-    if processes.state(pid)[0] in "Tt":
+    if processes.state(family.main_process(pid))[0] in "Tt":
         return "is paused"  # the kernel still takes connections for it
     begun = float(start)
     with suppress(FileNotFoundError):  # only the user's own programs have it (prepare.py)

@@ -8,6 +8,7 @@
     python -m faults.host note --data FOLDER FAULT TARGET TEXT SECONDS    # one over at once
     python -m faults.host identify PID            # prints PID START
     python -m faults.host identify NAME --data FOLDER     # the same, of a supervised program
+    python -m faults.host family PID              # PID START NAME of all processes of its program
     python -m faults.host signal STOP|CONT|KILL PID START [--group]
 
 Signalling a process that is gone does nothing, except that STOP and KILL fail. With --group all
@@ -35,7 +36,7 @@ def main(arguments: list[str]) -> int:
         return 1
 
 
-def run(arguments: list[str]) -> int:  # noqa: PLR0911 - one for a verb
+def run(arguments: list[str]) -> int:  # noqa: PLR0911, PLR0912 - one for a verb
     match arguments:
         case ["begin", "--data", data]:
             return begin(data)
@@ -48,6 +49,8 @@ def run(arguments: list[str]) -> int:  # noqa: PLR0911 - one for a verb
             pid = str(supervised.process(data, name))
             print(pid, processes.state(int(pid))[1])
             return 0
+        case ["family", pid]:
+            return print_family(pid)
         case ["signal", ("STOP" | "CONT" | "KILL") as name, pid, start, *rest] if rest in (
             [],
             ["--group"],
@@ -84,6 +87,12 @@ def begin(data: str) -> int:
     order, records = FaultRequest(**json.load(sys.stdin)), engine.records_of(data)
     before = engine.begin(records, order).before if order.seconds else engine.once(records, order)
     print(json.dumps({"id": order.id, "before": before}))
+    return 0
+
+
+def print_family(pid: str) -> int:
+    for member in family.of(process).members() if (process := family.look(pid)) else ():
+        print(member.pid, member.start, " ".join(member.name.split()))
     return 0
 
 

@@ -97,6 +97,7 @@ def _probe(connector: Connector, target: Target) -> Any:
 def _measure(connector: Connector, target: Target) -> Measured:
     """Raises NoEffectError."""
     process = connector.run(target.process, check=False).stdout
+    family = _family(connector, target, process)
     probed = _probe(connector, target)
     effect = Measured(
         host=target.host.name,
@@ -117,7 +118,20 @@ def _measure(connector: Connector, target: Target) -> Measured:
             "runs outside its group, so nothing slows it down:"
             f" fab logs --host {target.host.name} --process {target.name} says why"
         )
+    # A process that has ended meanwhile may have left the group before the probe looked.
+    strays = {line for line in family if int(line.split()[0]) not in probed["pids"]}
+    if strays and (strays := strays & _family(connector, target, process)):
+        pid, _, name = min(strays).split(" ", 2)
+        raise NoEffectError(f"process {pid} ({name}) has left its group, so nothing slows it down")
     return effect
+
+
+def _family(connector: Connector, target: Target, process: str) -> set[str]:
+    """Return PID START NAME of each process of a user's own program."""
+    if not (target.is_own and process):
+        return set()
+    command = target.tool("faults.host", "family", process.split(maxsplit=1)[0])
+    return set(connector.run(command, check=False).stdout.splitlines())
 
 
 def _in_words(effect: Measured) -> str:
