@@ -98,12 +98,12 @@ class LastingInjection(Injection[Begun]):
     def __init__(self, request: Request, kind: Kind) -> None:
         super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
         self.seconds = request.seconds
-        self.begun: list[Target] = []
+        self.begun: dict[Target, str] = {}  # with the output of its `before`
 
     def begin(self, commands: Mapping[Target, FaultCommands]) -> None:
         orders = {target: self.order(target, one, self.seconds) for target, one in commands.items()}
         if not (dry_run := self.answer["dry_run"]):
-            self.begun = [*self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)]
+            self.begun = self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
         for target in orders if dry_run else self.begun:
             order = orders[target]
             self.answer["faults"].append(entry(order, target.host.name))
@@ -153,8 +153,8 @@ def inject_once(request: Request, kind: Kind, commands: CommandsOf) -> Result[Ki
         return fault.result()
 
 
-def end(request: Request, kind: Kind) -> Result[Ended]:
-    """End the faults of a kind and its short forms on the named targets, by default on all."""
+def end(request: Request, kind: Kind, *others: Kind) -> Result[Ended]:
+    """End the faults of these kinds and their short forms on the named targets, or on all."""
     report = Report(request.listener, Ended(healed=[]))
     affected, named = named_hosts(request.inventory, "--host", request.host), None
     if request.process or kind.program != ANY:
@@ -167,7 +167,7 @@ def end(request: Request, kind: Kind) -> Result[Ended]:
 
     def matches(fault: remote.InForce) -> bool:
         is_named = named is None or (fault["host"], fault["target"]) in named
-        return is_named and fault["fault"] in kind.names
+        return is_named and any(fault["fault"] in one.names for one in (kind, *others))
 
     with Hosts(request.inventory) as hosts:
         by_host = report.succeeded(remote.end_matching(hosts, affected, matches))

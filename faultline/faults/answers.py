@@ -60,6 +60,7 @@ class Begun(Answer):
     faults: list[Lasting]
     dry_run: bool
     measured: NotRequired[list[Measured]]
+    killed: NotRequired[list[Hit]]
 
 
 class Partitioned(Begun):
@@ -92,5 +93,5 @@ def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
     if answer.get("dry_run"):
         return []
     failed = {error["target"] for error in answer.get("errors", ())}
-    hits = [*answer.get("killed", ()), *answer.get("faults", ()), *answer.get("wiped", ())]
+    hits = answer.get("faults") or answer.get("killed") or answer.get("wiped", ())
     return [hit for hit in hits if not failed & {hit["host"], f"{hit['host']} {hit['target']}"}]

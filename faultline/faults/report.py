@@ -31,6 +31,8 @@ class Report(Generic[A]):
         reason = str(error).removeprefix(f"{where}: ")
         if isinstance(error, CommandFailed):
             reason = missing_host(error.result.stderr) or error.result.stderr.strip() or reason
+            if "No module named faults.host." in reason:
+                reason = "needs a newer host: fab provision"
         elif not isinstance(error, NoEffectError):
             self._is_unknown = True
         failure = Failure(target=where, error=reason)

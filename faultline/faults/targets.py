@@ -15,7 +15,7 @@ from faultline.faults.kind import ANY
 from faultline.faults.options import Request, seed_of
 from provision.exit_codes import UsageError
 from provision.host.layout import EXTRA_WORKERS, program_names
-from provision.host.supervisord.supervision import WORKERS
+from provision.host.supervisord.supervision import WORKERS, supervisorctl
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
@@ -77,6 +77,15 @@ class Target:
     def process(self) -> str:
         """A shell command that prints `PID START` of the program, or fails and says why."""
         return self.tool("faults.host", "identify", self.supervised, "--data", self.folder)
+
+    @property
+    def start(self) -> str:
+        """A shell command that starts the program, unless it runs."""
+        return f"{supervisorctl(self.folder)} start {self.supervised}"
+
+    def halt(self, *options: str) -> str:
+        """Return a shell command that stops the program, and checks that no process is left."""
+        return self.tool("faults.host.halt", self.folder, self.supervised, *options)
 
     def signal(self, name: str, process: str) -> str:
         """Return a shell command that sends STOP, CONT or KILL to a `process`, PID START.

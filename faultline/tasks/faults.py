@@ -109,16 +109,27 @@ class Shape(TypedDict, total=False):
 class FaultCommands(Commands):
     """Faults"""
 
+    @lasting
     @own_process
     @command
-    def kill(self, **options: Unpack[Process]) -> "Result[Killed]":
+    def kill(
+        self,
+        *,
+        for_: Annotated[
+            Duration, "keep it down this long: 5 or 5s, 20m (default: it starts again at once)"
+        ] = None,
+        **options: Unpack[Process],
+    ) -> "Result[Killed | Begun]":
         """Kill any process by SIGKILL; supervisord starts it again.
 
-        Example: fab kill --process node --host h2
-        """
-        from faultline.faults.kinds.kill import KILL, kill
+        With --for it stays down until the deadline, or until start.
 
-        return kill(Request(self._open(), self._listener, **options), KILL)
+        Example: fab kill --process node --host h2 --for 5
+        """
+        from faultline.faults.kinds.kill import KILL, kill, kill_until_deadline
+
+        request = Request(self._open(), self._listener, for_=for_, **options)
+        return kill(request, KILL) if for_ is None else kill_until_deadline(request)
 
     @lasting
     @own_process
@@ -196,14 +207,15 @@ class FaultCommands(Commands):
     @own_process
     @command
     def start(self, **options: Unpack[AffectedProcess]) -> "Result[Ended]":
-        """Start the processes that stop has stopped.
+        """Start the processes that stop or kill --for keeps down.
 
         Example: fab start --host h2
         """
         from faultline.faults.actions import end
+        from faultline.faults.kinds.kill import lasting_kill
         from faultline.faults.kinds.stop import STOP
 
-        return end(Request(self._open(), self._listener, **options), STOP)
+        return end(Request(self._open(), self._listener, **options), STOP, lasting_kill())
 
     @lasting
     @own_process

@@ -123,9 +123,27 @@ def end(records: Records, record: Record) -> None:
     """
     with records.lock():
         if records.exists(record.id):
-            _run(record.heal, record.before)
+            if not _is_healed_later(records, record):
+                _run(record.heal, record.before)
             _note(records, record, ended=time.time())
             _forget(records, record)
+
+
+def _is_healed_later(records: Records, record: Record) -> bool:
+    """Return True if the healing of another fault on the target ends with the same command.
+
+    Both `stop` and `kill --for` keep a program down: the one that ends last starts it.
+    """
+    return any(
+        (other.target, _last(other.heal)) == (record.target, _last(record.heal))
+        and other.fault != record.fault
+        and not is_stale(records, other)
+        for other in records.all()
+    )
+
+
+def _last(commands: str) -> str:
+    return commands.rpartition("; ")[2]
 
 
 def _repeat(records: Records, record: Record, apply: str) -> None:

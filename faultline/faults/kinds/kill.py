@@ -1,4 +1,4 @@
-"""kill: SIGKILL, after which supervisord starts the program again.
+"""kill: SIGKILL, after which supervisord starts the program again: at once, or at a deadline.
 
 A process is identified by its id and its start time, so one that was restarted meanwhile is never
 signalled by mistake.
@@ -7,9 +7,10 @@ signalled by mistake.
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
-from faultline.faults.actions import begin, end, inject_once
-from faultline.faults.answers import Begun, Ended, Killed
+from faultline.faults.actions import LastingInjection, begin, end, inject_once
+from faultline.faults.answers import Begun, Ended, Hit, Killed
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
@@ -32,6 +33,32 @@ def kill(request: Request, kind: Kind) -> Result[Killed]:
         return FaultCommands("killed by SIGKILL", apply, before=target.process)
 
     return inject_once(request, kind, commands)
+
+
+def kill_until_deadline(request: Request) -> Result[Begun]:
+    def commands(target: Target) -> FaultCommands:
+        # An interrupted kill may have left the program paused.
+        heal = f"{target.signal('CONT', '$FAULT_BEFORE')}; {target.start}"
+        return FaultCommands(
+            "killed by SIGKILL and kept down",
+            apply=target.halt("--kill"),
+            before=target.process,
+            heal=heal,
+            inherit=True,  # a program that is down has no process
+        )
+
+    with LastingInjection(request, lasting_kill()) as fault:
+        fault.begin({target: commands(target) for target in fault.targets})
+        fault.answer["killed"] = [
+            Hit(host=target.host.name, target=target.name, pid=int(process.split()[0]))
+            for target, process in fault.begun.items()
+        ]
+        return fault.finish()
+
+
+def lasting_kill() -> Kind:
+    """Return the kind of `kill --for`. Hosts store it as kill, whatever its target."""
+    return replace(KILL, ends="start", lasts=True)
 
 
 def kill_redis(

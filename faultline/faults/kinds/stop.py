@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from faultline.faults.actions import begin
+import time
+
+from faultline.faults.actions import LastingInjection
 from faultline.faults.answers import Begun
+from faultline.faults.host.family import STOP_SECONDS
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
@@ -16,11 +19,19 @@ STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="sto
 
 def stop(request: Request, kind: Kind) -> Result[Begun]:
     def commands(target: Target) -> FaultCommands:
-        control = supervisorctl(target.folder)
-        return FaultCommands(
-            text="stopped",
-            apply=f"{control} stop {target.supervised}",
-            heal=f"{control} start {target.supervised}",  # does nothing if it runs already
-        )
+        # Redis may take minutes to save its data, and `halt` would not wait.
+        by_supervisord = f"{supervisorctl(target.folder)} stop {target.supervised}"
+        apply = target.halt() if target.is_own else by_supervisord
+        return FaultCommands("stopped", apply, heal=target.start)
 
-    return begin(request, kind, commands)
+    with LastingInjection(request, kind) as fault:
+        began = time.monotonic()
+        fault.begin({target: commands(target) for target in fault.targets})
+        took = time.monotonic() - began
+        if took >= STOP_SECONDS and fault.targets[0].is_own:
+            request.listener.warn(
+                f"the stop took {took:.0f} s: a process that outlives SIGTERM by {STOP_SECONDS:g} s"
+                f" gets SIGKILL, and fab logs --process {fault.targets[0].name} names it."
+                " kill --for does not wait"
+            )
+        return fault.finish()
