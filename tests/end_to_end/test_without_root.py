@@ -42,7 +42,8 @@ counting = false
 name = "who"
 command = '''sh -c 'echo $(id -u; id -g; id -un; hostname; getent -s files hosts h1)
     exec python3 -m http.server 80' '''
-ready = "tcp:80"
+init = "sh -c 'test $(id -u) != 0'"
+ready = "run:sh -c 'test $(id -u) != 0 && bash -c \\": </dev/tcp/$(hostname)/80\\"'"
 """
 
 

@@ -70,7 +70,7 @@ def test_postgresql_runs_twice_and_leaves_no_shared_memory(tmp_path: Path, kind:
     if not Path(view.SOCKETS).is_dir():
         skip(f"needs PostgreSQL, with {view.SOCKETS}")
     (tmp_path / "pg.sh").write_text(POSTGRES)
-    programs = [{"name": "pg", "command": "sh pg.sh {address}", "ready": "tcp:5432"}]
+    programs = [{"name": "pg", "command": "sh pg.sh {address}", "ready": "run:pg_isready"}]
     earlier = shared_memory()
     with KINDS[kind](tmp_path, 2, programs=programs) as cluster:
         provision(cluster)
