@@ -127,7 +127,8 @@ class HostCommands(Commands):
 
         Example: fab wait-ready --timeout 20
         """
-        from faultline.control.operations.own_programs import READY_SECONDS, wait_ready
+        from faultline.control.operations.own_programs import wait_ready
+        from provision.host.readiness import READY_SECONDS
 
         seconds = units.duration(0).optional("--timeout", timeout, READY_SECONDS)
         return wait_ready(self._open(), seconds, self._listener)

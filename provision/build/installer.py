@@ -3,9 +3,9 @@
     python3 BUNDLE TARGET
 
 This module runs as the bundle's main. A host may lack pip, ensurepip and python3-venv, so it does
-what pip does for wheels without a .data folder: unpack, keep the metadata, write the entry points'
-scripts, compile. The caller holds a lock. TARGET/.complete is written last; a target without it is
-removed and made again. Standard library only. Exit codes: 0 done or already installed, 1 refused.
+what pip does: unpack, keep the metadata, write the entry points' scripts, compile. The caller holds
+a lock. TARGET/.complete is written last; a target without it is removed and made again. Standard
+library only. Exit codes: 0 done or already installed, 1 refused.
 """
 
 from __future__ import annotations
@@ -23,8 +23,9 @@ from pathlib import Path
 
 SCRIPT = """#!{python}
 import sys
-from {module} import {function}
-sys.exit({function}())
+from {module} import {name}
+if __name__ == "__main__":
+    sys.exit({function}())
 """
 
 
@@ -40,7 +41,7 @@ def main(bundle: str, target: Path) -> int:
     with zipfile.ZipFile(bundle) as archive:
         for name in archive.namelist():
             if name.endswith(".whl"):
-                install(name, archive.read(name), site, target / "bin")
+                install(name, archive.read(name), site, target)
     # Those who use the environment cannot write to it, so modules are compiled now.
     skip_tests = re.compile(r"/tests?/")
     compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
@@ -48,27 +49,49 @@ def main(bundle: str, target: Path) -> int:
     return 0
 
 
-def install(name: str, wheel: bytes, site: Path, scripts: Path) -> None:
+def install(name: str, wheel: bytes, site: Path, target: Path) -> None:
+    scripts = target / "bin"
+    # Where the folders of NAME.data go.
+    places = {"purelib": site, "platlib": site, "scripts": scripts}
+    places |= {"data": target, "headers": target / "include"}
     with zipfile.ZipFile(io.BytesIO(wheel)) as archive:
-        names = archive.namelist()
-        if any(".data/" in member for member in names):
-            sys.exit(f"{name}: has a .data folder, which this installer does not know")
-        archive.extractall(site)
-        for member in names:
-            if member.endswith(".dist-info/entry_points.txt"):
-                write_scripts(archive.read(member).decode(), scripts)
+        for member in archive.infolist():
+            if member.is_dir():
+                continue
+            place, parts = site, member.filename.split("/")
+            if parts[0].endswith(".data") and len(parts) > 2 and parts[1] in places:
+                place, parts = places[parts[1]], parts[2:]
+            content = archive.read(member)
+            if place == scripts and (line := re.match(rb"#!pythonw?", content)):
+                content = b"#!" + bytes(scripts / "python") + content[line.end() :]
+            runs = place == scripts or member.external_attr >> 16 & 0o111
+            write(name, place, "/".join(parts), content, 0o755 if runs else 0o644)
+            if parts[0].endswith(".dist-info") and parts[1:] == ["entry_points.txt"]:
+                write_scripts(name, content.decode(), scripts)
 
 
-def write_scripts(entry_points: str, folder: Path) -> None:
-    parser = configparser.ConfigParser(delimiters=("=",), interpolation=None)
+def write_scripts(wheel: str, entry_points: str, folder: Path) -> None:
+    parser = configparser.ConfigParser(delimiters=("=",), interpolation=None, strict=False)
+    parser.optionxform = str  # type: ignore[assignment,method-assign] # names keep their case
     parser.read_string(entry_points)
     if not parser.has_section("console_scripts"):
         return
     for name, reference in parser.items("console_scripts"):
-        module, _, function = reference.partition(":")
-        path = folder / name
-        path.write_text(SCRIPT.format(python=folder / "python", module=module, function=function))
-        path.chmod(0o755)
+        module, _, function = reference.partition("[")[0].replace(" ", "").partition(":")
+        values = {"module": module, "name": function.partition(".")[0], "function": function}
+        write(
+            wheel, folder, name, SCRIPT.format(python=folder / "python", **values).encode(), 0o755
+        )
+
+
+def write(wheel: str, folder: Path, name: str, content: bytes, mode: int) -> None:
+    if name.startswith("/") or ".." in name.split("/"):
+        sys.exit(f"{wheel}: {name} would be outside the environment")
+    path = folder / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.unlink(missing_ok=True)  # bin/python is a link to the system's
+    path.write_bytes(content)
+    path.chmod(mode)
 
 
 if __name__ == "__main__":

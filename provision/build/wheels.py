@@ -31,6 +31,7 @@ from provision.build.extension import NAME, PLACE, extension, kernel_sources
 #: commands with these names.
 HOST_PACKAGES = {"wc": "wc", "cgroups": "cgroups", "faults/host": "faultline/faults/host"}
 SOURCES = ("*.py", "*.lua", "py.typed")
+INSTALLER = Path(__file__).with_name("installer.py")
 LOCK = Path(__file__).with_name("requirements.txt")
 #: Packages that only Pythons before these versions need. pip would evaluate a marker for the
 #: controller's Python, not for the host's.
@@ -68,8 +69,7 @@ def bundle(platform: Platform) -> Bundle:
     project = _project()
     wheels = {path.name: path.read_bytes() for path in dependency_wheels(platform)}
     compiled = extension(platform.machine)
-    installer = (Path(__file__).with_name("installer.py")).read_bytes()
-    sources = {"installer": installer, **wheels, **_sources()}
+    sources = {"installer": INSTALLER.read_bytes(), **wheels, **_sources()}
     if compiled is not None:
         sources |= {path.name: path.read_bytes() for path in kernel_sources()}
     python = ".".join(map(str, platform.python))
@@ -78,10 +78,15 @@ def bundle(platform: Platform) -> Bundle:
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
     name, content = project_wheel(project, compiled)
     wheels[name] = content
-    members = {"__main__.py": installer}
-    members |= {f"wheels/{name}": wheels[name] for name in sorted(wheels)}
     modules = frozenset(zipfile.ZipFile(io.BytesIO(content)).namelist())
-    return Bundle(key.hexdigest()[:16], _zip(members, zipfile.ZIP_STORED), modules)
+    return Bundle(key.hexdigest()[:16], runnable(wheels), modules)
+
+
+def runnable(wheels: dict[str, bytes]) -> bytes:
+    """Return a zip file that installs these wheels, given by their names."""
+    members = {"__main__.py": INSTALLER.read_bytes()}
+    members |= {f"wheels/{name}": wheels[name] for name in sorted(wheels)}
+    return _zip(members, zipfile.ZIP_STORED)
 
 
 def _sources() -> dict[str, bytes]:
@@ -127,7 +132,7 @@ def dependency_wheels(platform: Platform) -> list[Path]:
     text = f"{requirements}{version}\n{platform.machine}"
     folder = cache() / "wheels" / hashlib.sha256(text.encode()).hexdigest()[:16]
     if not folder.is_dir():
-        _download(requirements, version, platform.machine, folder)
+        download(requirements, version, platform.machine, folder, "--no-deps", "--require-hashes")
     return sorted(folder.glob("*.whl"))
 
 
@@ -146,13 +151,14 @@ def locked(platform: Platform) -> str:
     return text
 
 
-def _download(requirements: str, version: str, machine: str, folder: Path) -> None:
+def download(requirements: str, version: str, machine: str, folder: Path, *flags: str) -> None:
+    """Make `folder` with all wheels of a requirements file, or not at all. Raises WheelError."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     aside = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
     options = [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
     command += [f"--dest={aside}", f"--python-version={version}", "--implementation=cp"]
-    command += ["--no-deps", "--require-hashes", f"--requirement={aside / LOCK.name}"]
+    command += [*flags, "--disable-pip-version-check", f"--requirement={aside / LOCK.name}"]
     try:
         (aside / LOCK.name).write_text(requirements)
         done = subprocess.run(

@@ -207,7 +207,7 @@ def unused_script(cluster_folder: str) -> str:
     """
     return (
         f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"
-        f" readlink {cluster_folder}/*/env | grep -qxF $e && continue;"
+        f" readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e && continue;"
         " echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q . || basename $e; done"
     )
 

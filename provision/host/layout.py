@@ -62,6 +62,11 @@ def state_folder(folder: str, name: str) -> str:
     return f"{program_folder(folder, name)}.state"
 
 
+def packages_link(folder: str, name: str) -> str:
+    """Return the link to the Python environment with a program's `pip` packages."""
+    return f"{folder}/etc/{name}.env"
+
+
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     """Return all paths whose content, owner or mode provision controls."""
     folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
@@ -88,7 +93,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         *(
             path(folder, name)
             for name in programs
-            for path in (program_folder, state_folder, check_script)
+            for path in (program_folder, state_folder, check_script, packages_link)
         ),
         unit_path(inventory.cluster.name),
     ]

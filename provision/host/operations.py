@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
 from provision import system_programs
@@ -263,12 +263,15 @@ def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) 
     yield Command(f"install {target}", f"flock {folder} sh -c {shlex.quote(script)}", timeout=300)
 
 
-def unused_environments(facts: Facts, cluster_folder: str, current: str) -> Iterator[Action]:
+def unused_environments(
+    facts: Facts, cluster_folder: str, current: str, linked: Collection[str] = ()
+) -> Iterator[Action]:
     """Remove the Python environments that no host links to and no process runs from.
 
-    With stale facts any other environment may be unused: then the command itself checks.
+    With stale facts any but the `current` one and the `linked` ones of programs may be unused: then
+    the command itself checks.
     """
-    others = facts.environments - {current}
+    others = facts.environments - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):
         yield NoOp("no environment is unused")
         return

@@ -8,24 +8,44 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
+from provision.build.wheels import Bundle
 from provision.connect.contract import run_as
 from provision.host import operations, shipped, view
-from provision.host.actions import Action
+from provision.host.actions import Action, Command
 from provision.host.facts import Facts
-from provision.host.layout import check_script, program_folder, start_files, state_folder
+from provision.host.layout import (
+    check_script,
+    packages_link,
+    program_folder,
+    start_files,
+    state_folder,
+)
 from provision.host.readiness import NOT_FOUND
 from provision.inventory.command_lines import fill, split
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import Program
 
 
-def files(facts: Facts, inventory: Inventory, host: Host, group: str) -> Iterator[Action]:
-    """Set up the folder, the files and the start of each program."""
+def files(
+    facts: Facts, inventory: Inventory, host: Host, group: str, packages: Mapping[str, Bundle]
+) -> Iterator[Action]:
+    """Set up the folder, the files and the start of each program. `packages`: by its name."""
     root = inventory.folder(host)
     for program in inventory.programs_of(host):
-        name, scripts = program.name, _Scripts(program, inventory, host)
+        name, bundle = program.name, packages.get(program.name)
+        link, environments = packages_link(root, name), f"{inventory.cluster_folder(host)}/env"
+        python = f"{environments}/{bundle.name}" if bundle else ""
+        if bundle:
+            # The link is first: another host of this machine removes environments without one.
+            yield from operations.link(facts, link, python)
+            yield from operations.environment(
+                facts, bundle.name, bundle.content, environments, f"{root}/run"
+            )
+        elif link in facts.paths:
+            yield Command(f"remove {link}", f"rm -f {link}")
+        scripts = _Scripts(program, inventory, host, python)
         folder, (start, archive) = program_folder(root, name), start_files(root, name)
         yield from operations.directory(facts, os.path.dirname(folder), "root", "root", 0o755)
         for path in (folder, state_folder(root, name)):
@@ -33,7 +53,7 @@ def files(facts: Facts, inventory: Inventory, host: Host, group: str) -> Iterato
         words = [word for line in scripts.words.values() for word in line]
         words += scripts.environment.values()
         contents = {
-            archive: shipped.archive(program, words, inventory.path.parent, folder),
+            archive: shipped.archive(name, words, scripts.files, inventory.path.parent, folder),
             start: scripts.start(archive),
         }
         for path, content in contents.items():
@@ -46,9 +66,13 @@ def files(facts: Facts, inventory: Inventory, host: Host, group: str) -> Iterato
 
 
 class _Scripts:
-    """The shell scripts of a program on a host. `words`: those of its command lines, by key."""
+    """The shell scripts of a program on a host. `words`: those of its command lines, by key.
 
-    def __init__(self, program: Program, inventory: Inventory, host: Host) -> None:
+    `python` is the environment with its packages, or "".
+    """
+
+    def __init__(self, program: Program, inventory: Inventory, host: Host, python: str) -> None:
+        self._python = python
         self._name, self._root = program.name, inventory.folder(host)
         self._folder = program_folder(self._root, program.name)
         self._inventory, self._host = inventory, host
@@ -60,6 +84,7 @@ class _Scripts:
 
         lines = program.on(host.name).lines
         self.words = {key: [*map(filled, split(line))] for key, line in lines.items()}
+        self.files = [filled(path).removeprefix(f"{self._folder}/") for path in program.files]
         self.environment = {name: filled(value) for name, value in program.environment}
 
     def start(self, archive: str) -> bytes:
@@ -86,6 +111,7 @@ class _Scripts:
             # The last folder has a python3 for machines whose system has none.
             f"export HOME={self._folder} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
             *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
+            *[f"export PATH={self._python}/bin:$PATH"] * bool(self._python),
             *before,
             f"command -v -- {first} >/dev/null || {{ echo {first}': {NOT_FOUND}' >&2; exit 127; }}",
             f"exec {shlex.join(words)}",

@@ -13,11 +13,13 @@ import shlex
 import time
 from collections import defaultdict
 from collections.abc import Iterable
+from pathlib import Path
 
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, divided
 from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
+from provision.inventory.programs import Program
 
 #: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
 READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
@@ -25,8 +27,8 @@ AGAIN_SECONDS = 0.3
 #: A program is broken if it ends for the third time, or later, this many seconds after the last one
 #: got ready: if no other is starting, and if only some that the inventory lists after it are.
 ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
-#: The start script's words for a misspelt command, for which no wait helps.
-NOT_FOUND = "no such program on this host"
+#: Reasons against which no wait helps. The start script prints the first for a misspelt command.
+NOT_FOUND, OLD_HOST = "no such program on this host", "needs a newer host: fab provision"
 LOG_LINES = 8
 _ENDED = re.compile(r"ended at (\d\d:\d\d:\d\d)$")
 
@@ -72,7 +74,7 @@ def unready(
     printed = connector.run(command, timeout=seconds + 120).stdout
     if not printed:  # by an earlier version, which does not know them
         names = [program.name for program in inventory.programs_of(host)] or ["faultline"]
-        return dict.fromkeys(names, "needs a newer host: fab provision")
+        return dict.fromkeys(names, OLD_HOST)
     reasons: dict[str, str] = json.loads(printed)
     return reasons
 
@@ -88,11 +90,11 @@ def wait(
     """Wait until the programs of these hosts are ready, one is broken, or `seconds` are over.
 
     Return the reasons of those that are not ready, and the errors of hosts that do not answer. The
-    reason of a program that has ended has the last lines of its log. With `twice` a host must be
+    reason of a program that has ended, or is late, has its log's end. With `twice` a host must be
     ready again after a moment: a daemon answers until its keeper sees the main process end.
     """
     inventory, deadline = cluster.inventory, time.monotonic() + seconds
-    waiting, watch = list(hosts), _Watch(inventory)
+    waiting, watch = list(hosts), Watch([p.name for p in inventory.programs], time.monotonic())
     errors: dict[str, Exception] = {}
 
     def ask(host: Host) -> dict[str, str]:
@@ -113,25 +115,29 @@ def wait(
             break
 
     def explain(host: Host) -> None:
-        for name, reason in reasons[host.name].items():
-            if len(watch.ends[host.name, name]) > 1 or (host.name, name) in broken:
-                reason = "ends at each start"  # noqa: PLW2901
-            if watch.ends[host.name, name] or "is being prepared" in reason:
-                log = _last_words(cluster.connector(host), inventory, host, name)
-                reasons[host.name][name] = f"{reason}: {log}"
+        for program in inventory.programs_of(host):
+            why = reasons[host.name].get(program.name, "")
+            ends = len(watch.ends[host.name, program.name])
+            if why and not _is_final(why) and (ends or seconds >= READY_SECONDS):
+                why = "ends at each start" if ends > 1 and _ENDED.search(why) else why
+                words = _last_words(cluster.connector(host), inventory, host, program)
+                reasons[host.name][program.name] = f"{why}:{words}"
 
     cluster.each(explain, waiting)
     return reasons, errors
 
 
-class _Watch:
-    """Tells a broken program from one that waits for a peer, by the reasons of each round."""
+class Watch:
+    """Tells a broken program from one that waits for a peer, by the reasons of each round.
 
-    def __init__(self, inventory: Inventory) -> None:
-        self._order = {program.name: number for number, program in enumerate(inventory.programs)}
+    `ends` has the times at which each has ended, by host and name.
+    """
+
+    def __init__(self, programs: Iterable[str], now: float) -> None:
+        self._order = {name: number for number, name in enumerate(programs)}
         self.ends: dict[tuple[str, str], set[str]] = defaultdict(set)
         self._waiting: set[tuple[str, str]] = set()
-        self._progress = time.monotonic()
+        self._progress = now
 
     def broken(self, reasons: Reasons, now: float) -> set[tuple[str, str]]:
         """Return host and name of each program for which a longer wait is in vain."""
@@ -140,11 +146,12 @@ class _Watch:
             self._progress = now
         self._waiting, just_ended = set(texts), []
         for key, why in texts.items():
-            if (ended := _ENDED.search(why)) and ended[1] not in self.ends[key]:
+            ended = _ENDED.search(why) if key[1] in self._order else None  # not of faultline's own
+            if ended and ended[1] not in self.ends[key]:
                 self.ends[key].add(ended[1])
                 just_ended.append(key)
         starting = {name for host, name in texts if len(self.ends[host, name]) < 2}
-        return {key for key, why in texts.items() if NOT_FOUND in why or "newer host" in why} | {
+        return {key for key, why in texts.items() if _is_final(why)} | {
             key
             for key in just_ended
             if len(self.ends[key]) >= ENDS
@@ -155,14 +162,36 @@ class _Watch:
         if not starting:
             return ALONE_SECONDS
         first = min(self._order.get(other, -1) for other in starting)
-        return FIRST_SECONDS if first > self._order.get(name, math.inf) else math.inf
+        return FIRST_SECONDS if first > self._order[name] else math.inf
 
 
-def _last_words(connector: Connector, inventory: Inventory, host: Host, name: str) -> str:
+def _is_final(reason: str) -> bool:
+    return reason.endswith((NOT_FOUND, OLD_HOST))
+
+
+def _last_words(connector: Connector, inventory: Inventory, host: Host, program: Program) -> str:
     """Return the end of a program's log, without the repetitions of earlier starts."""
-    path = f"{inventory.folder(host)}/log/{name.rpartition(':')[2]}.log"
+    path = f"{inventory.folder(host)}/log/{program.name}.log"
     printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
+    lines += _advice(printed, program, inventory.path.parent)
     if len(lines) < 2:
-        return lines[0] if lines else "it has printed nothing"
+        return f" {lines[0] if lines else 'it has printed nothing'}"
     return "".join(f"\n    {line}" for line in lines)
+
+
+def _advice(printed: str, program: Program, folder: Path) -> list[str]:
+    """Return what to write in the inventory if a program misses a module or a file."""
+    if missed := re.findall(r"No module named '?(\w+)", printed):
+        for name in (f"{missed[-1]}.py", missed[-1]):
+            if (folder / name).exists():
+                return [f'hosts get only files that are named: add "{name}" to files = [...]']
+        python = "is the one of `pip`" if program.pip else "is the system's"
+        pip = json.dumps([*program.pip, missed[-1]])
+        return [
+            f"python3 {python}, without the packages of your virtual environment:",
+            f"in [[programs]] write pip = {pip}, with the name of that module's package",
+        ]
+    if re.search("No such file|can't cd|cannot open", printed):
+        return ["hosts get only files that are named: add others, and folders, by files = [...]"]
+    return []

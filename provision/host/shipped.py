@@ -13,14 +13,15 @@ from pathlib import Path
 from zlib import crc32
 
 from provision.host.actions import PreconditionError
-from provision.inventory.programs import Program
 from provision.system_programs import is_linux
 
 #: Most bytes of a program's files.
 LARGEST = 256 << 20
 
 
-def archive(program: Program, words: Iterable[str], folder: Path, data: str) -> bytes:
+def archive(
+    program: str, words: Iterable[str], files: Iterable[str], folder: Path, data: str
+) -> bytes:
     """Return a tar file with the files below `folder` that `words` name, and those of `files`.
 
     `data` is the program's folder on the host. Equal files give equal bytes. Raises
@@ -30,9 +31,9 @@ def archive(program: Program, words: Iterable[str], folder: Path, data: str) -> 
     named = [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
     content, size, seen = io.BytesIO(), 0, set()
     with tarfile.open(fileobj=content, mode="w") as tar:
-        for name in dict.fromkeys(map(os.path.normpath, [*named, *program.files])):
+        for name in dict.fromkeys(map(os.path.normpath, [*named, *files])):
             top = folder / name
-            where = f"[[programs]] {program.name}: {top}"
+            where = f"[[programs]] {program}: {top}"
             if name.split("/")[0] in ("", ".."):
                 raise PreconditionError(
                     f"{where}: is outside the inventory's folder: copy it there"
@@ -56,14 +57,14 @@ def archive(program: Program, words: Iterable[str], folder: Path, data: str) -> 
 def _parts(word: str) -> Iterator[str]:
     """Yield all that may name a file in a word: itself, the words of a shell line, an option's
     value, the items of a list."""
-    yield word
+    yield from (word, word.partition("=")[2])
     lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
     lexer.whitespace_split, lexer.commenters = True, ""
     parts = word.split()
     with suppress(ValueError):  # an open quote: it is no shell line
         parts = list(lexer)
     if parts == [word]:
-        parts = [word.partition("=")[2], *re.split("[=,:@]", word)]
+        parts = re.split("[=,:@]", word)
     for part in dict.fromkeys(parts):
         if part and len(part) < len(word):
             yield from _parts(re.sub(r"^\$\{?(HOME|PWD)\}?/", "", part))

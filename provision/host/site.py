@@ -16,7 +16,7 @@ from zlib import crc32
 
 from provision import rosters, system_programs
 from provision.build.cache import version
-from provision.build.wheels import Bundle, Platform, bundle
+from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import abilities
 from provision.connect.placement import LOOPBACK
 from provision.host import operations, programs, sentinel, server_commands, templates, view
@@ -157,7 +157,7 @@ class Site:
             yield Step("secrets")
             yield from self._secret_files(facts, readers)
         yield Step("configuration")
-        yield from programs.files(facts, self.inventory, self.host, group)
+        yield from programs.files(facts, self.inventory, self.host, group, self._packages(facts))
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
         config = operations.file(
@@ -236,7 +236,8 @@ class Site:
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)
         current = self._environment(facts)
-        yield from operations.unused_environments(facts, cluster_folder, current)
+        linked = [bundle.name for bundle in self._packages(facts).values()]
+        yield from operations.unused_environments(facts, cluster_folder, current, linked)
 
     def library(self, facts: Facts) -> Iterator[Action]:
         """Require that Redis answers with its own settings, and load this version of the function
@@ -337,9 +338,22 @@ class Site:
             return _cached_bundle(Platform(facts.python, facts.machine))
 
     def _environment(self, facts: Facts) -> str:
-        """Return the name of the Python environment: another for each Python but the system's."""
-        name, python = self._bundle(facts).name, facts.python_path
-        return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
+        return _for_python(self._bundle(facts).name, facts)
+
+    def _packages(self, facts: Facts) -> dict[str, Bundle]:
+        """Return the bundle of each program that has `pip`. Raises PreconditionError."""
+        bundles = {}
+        for program in (one for one in self.inventory.programs_of(self.host) if one.pip):
+            try:
+                with _building:
+                    made = _cached_packages(program.pip, Platform(facts.python, facts.machine))
+            except WheelError as error:
+                raise PreconditionError(
+                    f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}: {error}\n"
+                    "check the names and versions; each package needs a wheel, as hosts build none"
+                ) from None
+            bundles[program.name] = replace(made, name=_for_python(made.name, facts))
+        return bundles
 
     def _values(self, facts: Facts, environment: str) -> dict[str, object]:
         """Return the values that templates may use."""
@@ -410,6 +424,19 @@ class Site:
             port = inventory.redis.sentinel_port
             config["sentinels"] = sentinel.addresses(inventory.redis_hosts, port)
         return (json.dumps(config, indent=2) + "\n").encode()
+
+
+@lru_cache(maxsize=8)
+def _cached_packages(requirements: tuple[str, ...], platform: Platform) -> Bundle:
+    from provision.build import packages  # noqa: PLC0415 - slow, and few programs need it
+
+    return packages.bundle(requirements, platform)
+
+
+def _for_python(name: str, facts: Facts) -> str:
+    """Return the name of a bundle's environment: another for each Python but the system's."""
+    python = facts.python_path
+    return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
 
 
 def _pending(facts: Facts) -> frozenset[str]:

@@ -68,11 +68,12 @@ def choice(*options: str, default: Any = REQUIRED) -> Field:
     return _unchanged(allowed, lambda value: value in options, default)
 
 
-def texts(allowed: str, default: Any = REQUIRED) -> Field:
+def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Field:
     """Return a field for a list of texts, which is kept as a tuple."""
 
     def accept(value: Any) -> tuple[str, ...]:
         _refuse_unless(isinstance(value, list) and all(isinstance(item, str) for item in value))
+        _refuse_unless(all(re.fullmatch(pattern, item) for item in value))
         return tuple(value)
 
     return Field(allowed, accept, default)

@@ -21,12 +21,19 @@ BY_HOST = {
     ),
 }
 OTHERS, RUN = "others", "run:"
+#: A name, extras and versions: nothing that pip would take for an option, a file or a URL.
+_NAME, _VERSION = r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?", r" *([=!~<>]=|[<>]) *\d[\w.!+*]* *"
+PACKAGE = (
+    rf"(?a)(?!.*\.(whl|zip|tar|gz|tgz|bz2|xz)\b){_NAME}(\[{_NAME}(, ?{_NAME})*\])?"
+    rf"({_VERSION}(,{_VERSION})*)?"
+)
 TABLE = {
     "name": fields.text(NAME, NAME_ALLOWED),
     **{key: fields.or_table(field) for key, field in BY_HOST.items()},
     "hosts": fields.texts("a list of hosts' names", default=()),  # without one: all
     "files": fields.texts("a list of files and folders beside the inventory", default=()),
     "environment": fields.variables(),
+    "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), PACKAGE),
 }
 #: Names of faultline's own processes, groups and logs; and those that only counting needs.
 RESERVED = re.compile("driver|repair|commands|scaler|supervisord|(extra-)?workers?(-.*)?")
@@ -58,6 +65,7 @@ class Program:
     roles: tuple[Role, ...]
     files: tuple[str, ...]
     environment: tuple[tuple[str, str], ...]
+    pip: tuple[str, ...] = ()
 
     @property
     def hosts(self) -> tuple[str, ...]:
@@ -95,7 +103,8 @@ def read_programs(
             found.append(f'name = "{name}": another program has it')
         if host_names:  # or their mistake was reported
             roles = _roles(values, host_names, found)
-            programs[name] = Program(name, roles, values["files"], values["environment"])
+            others = {key: values[key] for key in ("files", "environment", "pip")}
+            programs[name] = Program(name, roles, **others)
             found += _mistakes(programs[name], host_names)
         problems.extend(f"{where} {problem}" for problem in dict.fromkeys(found))
     return tuple(programs.values())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -9,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
+from tests.provision.build.own_wheels import index
 
 pytestmark = pytest.mark.cluster
 
@@ -95,3 +97,84 @@ def test_a_program_that_does_not_start(tmp_path: Path) -> None:
         (tmp_path / "missing").touch()
         said = cluster.fab("provision", code=1).stdout
         assert "could not get node ready: pyton3: no such program on this host" in said
+
+
+#: Its check prints who runs it and where, and asks whether the other program runs.
+ROLES = """
+[[programs]]
+name = "redis"
+init.h1 = "sh -c 'echo init >> inits'"
+init.others = "sh -c 'echo init >> inits; python3 ask.py {h1}'"
+command = "python3 node.py {host} {address}"
+environment = { OF = "none" }
+ready.h1 = "http:7000/"
+ready.others = "run:python3 ask.py {address}"
+
+[[programs]]
+name = "sentinel"
+hosts = ["h1"]
+command = "sh -c 'echo started >> {host}.conf; exec sleep 9999'"
+environment = { WORD = "no" }
+ready = "run:sh -c 'echo $WORD $(id -un) $(hostname) $PWD; test ! -e hold && python3 ask.py {h2}'"
+"""
+ASK = "import socket, sys\nsocket.create_connection((sys.argv[1], 7000), 2)\n"
+
+
+def test_programs_that_differ_and_need_each_other(tmp_path: Path) -> None:
+    """Given an init on h2 that fails until h1 answers, and a check on h1 that waits for h2."""
+    for name, text in {"node.py": NODE, "ask.py": ASK, "h1.conf": "shipped\n"}.items():
+        (tmp_path / name).write_text(text)
+    with netns_cluster(tmp_path, hosts=2, **tomllib.loads(ROLES)) as cluster:
+        cluster.edit(lambda document: document["cluster"].update(counting=False))
+        cluster.fab("provision")
+        watcher = cluster.folder("h1") / "programs/sentinel"
+
+        # A kill repeats no init, and replaces no file.
+        for name in ("redis", "sentinel"):
+            cluster.fab("kill", "--process", name, "--all")
+        cluster.fab("wait-ready")
+        for host in ("h1", "h2"):
+            assert (cluster.folder(host) / "programs/redis/inits").read_text() == "init\n"
+        poll(lambda: (watcher / "h1.conf").read_text() == "shipped\nstarted\nstarted\n")
+        assert "counting = false" in cluster.fab("wipe-redis", "--yes", code=2).stderr
+
+        (watcher / "hold").touch()
+        reason = cluster.json("status", code=1)["hosts"]["h1"]["not_ready"]["sentinel"]
+        user = cluster.inventory.worker_user
+        assert reason.startswith(f"its check ends with exit code 1: no {user} h1 {watcher}")
+        cluster.fab("restart", "--empty")
+        poll(lambda: (watcher / "h1.conf").read_text() == "shipped\nstarted\n")
+
+
+def test_a_program_that_needs_a_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Expect its own words and the remedy, and with `pip` that it runs."""
+    index(tmp_path, monkeypatch, {"colours": []})
+    (tmp_path / "node.py").write_text(f"import colours\n{NODE}")
+    with netns_cluster(tmp_path, hosts=1, **TABLES) as cluster:
+
+        def write(**keys: Any) -> None:
+            cluster.edit(lambda document: document["programs"][0].update(keys))
+
+        cluster.edit(lambda document: document["cluster"].update(counting=False))
+        write(command="python3 node.py {host} {address} > log")
+        assert "write sh -c '...'" in cluster.fab("provision", code=2).stderr
+        write(command="python3 node.py {host} {address}")
+        said = cluster.fab("provision", code=1).stdout
+        assert "ends at each start" in said
+        assert "ModuleNotFoundError: No module named 'colours'" in said
+        assert "python3 is the system's" in said
+        assert 'write pip = ["colours"]' in said
+
+        write(pip=["colors"])
+        assert 'node: pip = ["colors"]: ' in cluster.fab("provision", code=1).stdout
+        write(pip=["colours"])
+        environments = cluster.folder("h1").parent / "env"
+        assert cluster.json("provision", "--check")["hosts"]["h1"]["changed"]
+        assert not list(environments.glob("pip-*"))
+        cluster.fab("provision")
+        assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
+
+        write(pip=[])
+        (tmp_path / "node.py").write_text(NODE)
+        cluster.fab("provision")
+        assert not list(environments.glob("pip-*"))

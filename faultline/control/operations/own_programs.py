@@ -56,6 +56,14 @@ def restart(
             command = shlex.join([f"{folder}/env/bin/python", "-I", *words])
             connector.run(command, timeout=STOP_SECONDS)
 
+        def halt(host: Host) -> None:
+            folder = inventory.folder(host)
+            python = f"{folder}/env/bin/python -I -m faults.host.halt {folder}"
+            command = "; ".join(f"{python} {name} --kill" for name in own[host])
+            cluster.connector(host).run(command, timeout=STOP_SECONDS, check=False)
+
+        if empty and len(own) > 1:  # or a new node could copy the data of an old one
+            cluster.each(halt, own)  # `work` does it too, and reports errors
         _, failed = divided(cluster.each(work, own))
         not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), READY_SECONDS)
         return _readiness(not_ready, failed | silent, listener)

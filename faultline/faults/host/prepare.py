@@ -40,16 +40,19 @@ def main(state: str, archive: str, *words: str) -> int:
     path, init = Path(state, "record.json"), list(words)
     with tarfile.open(archive) as tar:
         record: Record = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
-        needs_init = init and not record["init"] and _has_only_shipped(record)
-        if record["unfinished"] or needs_init or not os.listdir():
-            record = Record(files={}, init=[], unfinished=True)
-            _save(path, record)
+        needs_init = init and not record["init"] and _has_only_shipped()
+        if is_first := record["unfinished"] or needs_init or not os.listdir():
             _empty()
+            record = Record(files={}, init=[], unfinished=bool(init))
+        _save(path, record)
         for member in tar:
-            if record["files"].get(member.name) != _version(member):
+            had, version = record["files"].get(member.name, []), _version(member)
+            if had[:2] != version[:2]:
                 _unpack(tar, member)
-                record["files"][member.name] = _version(member)
-    if record["unfinished"] and init:
+            if had != version and os.path.exists(member.name):
+                os.chmod(member.name, member.mode)
+            record["files"][member.name] = version
+    if is_first and init:
         if failure := _run(init):
             sys.stderr.write(f"init {failure}\n")
             return 1
@@ -83,14 +86,9 @@ def _adopted(tar: tarfile.TarFile) -> Record:
     return Record(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
 
 
-def _has_only_shipped(record: Record) -> bool:
-    paths = (
-        os.path.normpath(f"{folder}/{name}")
-        for folder, _, names in os.walk(".")
-        for name in names
-        if "__pycache__" not in folder
-    )
-    return all(path in record["files"] and _is_as_shipped(path) for path in paths)
+def _has_only_shipped() -> bool:
+    folders = ((folder, names) for folder, _, names in os.walk(".") if "__pycache__" not in folder)
+    return all(_is_as_shipped(f"{folder}/{name}") for folder, names in folders for name in names)
 
 
 def _empty() -> None:
@@ -118,7 +116,6 @@ def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         with open(member.name, "wb") as file:
             shutil.copyfileobj(content, file)
         os.utime(member.name, (member.mtime, member.mtime))
-    os.chmod(member.name, member.mode)
 
 
 def _run(init: list[str]) -> str:
@@ -147,4 +144,7 @@ def _save(path: Path, record: Record) -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    try:
+        sys.exit(main(*sys.argv[1:]))
+    except OSError as error:
+        sys.exit(f"its folder cannot be prepared: {error}")

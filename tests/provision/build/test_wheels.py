@@ -100,18 +100,18 @@ def test_every_package_has_a_wheel_for_arm_and_the_newest_python() -> None:
 
 
 def test_the_tools_that_make_a_bundle_are_dependencies() -> None:
-    """Given an installer that brings only what is declared, as uv does. Expect both tools."""
+    """Given an installer that brings only what is declared, as uv does. Expect all tools."""
     project = tomllib.loads((DATA / "pyproject.toml").read_text())["project"]
     declared = {Requirement(line).name for line in project["optional-dependencies"]["control"]}
-    assert {"pip", "setuptools"} <= declared
+    assert {"pip", "packaging", "setuptools"} <= declared
 
 
-def test_a_wheel_it_does_not_know_is_refused(tmp_path: Path) -> None:
+def test_a_wheel_that_writes_outside_the_environment_is_refused(tmp_path: Path) -> None:
     wheel, carried = tmp_path / "odd-1-py3-none-any.whl", tmp_path / "bundle.pyz"
     with zipfile.ZipFile(wheel, "w") as archive:
-        archive.writestr("odd-1.data/scripts/odd", "")
+        archive.writestr("odd-1.data/data/../odd", "")
     with zipfile.ZipFile(carried, "w") as archive:
         archive.write(wheel, f"wheels/{wheel.name}")
-    with pytest.raises(SystemExit, match=r"has a \.data folder"):
+    with pytest.raises(SystemExit, match="would be outside the environment"):
         main(str(carried), tmp_path / "env")
     assert not (tmp_path / "env/.complete").exists()

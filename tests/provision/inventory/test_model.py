@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import toml
 
-from provision.inventory.command_lines import fill
+from provision.inventory.command_lines import fill, shell_word, split
 from provision.inventory.model import InventoryError, load
 
 HOSTS = [{"name": "h1", "address": "198.18.0.1"}, {"name": "h2", "address": "198.18.0.2"}]
@@ -126,6 +126,41 @@ REFUSED = {
     "a program named like a process of ours": (
         {"programs": [{"name": "worker-1", "command": "node"}]},
         'name = "worker-1": is a process of faultline',
+    ),
+    "a program named redis beside ours": (
+        {"programs": [{"name": "redis", "command": "node"}]},
+        "choose another, or write counting = false",
+    ),
+    "a host without a command": (
+        {"programs": [{"name": "node", "command": {"h1": "node"}}]},
+        "node: command: missing for h2: add command.others",
+    ),
+    "an init for no host": (
+        {"programs": [{"name": "node", "command": "node", "init": {"other": "make"}}]},
+        'init.other: the program has no host "other": did you mean "others"?',
+    ),
+    "the address of no host": (
+        {"programs": [{"name": "node", "command": "node", "ready": "run:ask {h3}"}]},
+        "node: ready: {h3}: no such host: there are h1, h2",
+    ),
+    **{
+        f"the package {entry!r}": (
+            {"programs": [{"name": "node", "command": "node", "pip": [entry]}]},
+            "allowed is a list of packages",
+        )
+        for entry in ("-e.", "a --pre", "a\n--pre", "a==1 --pre", "./a", "a.whl", "a @ file:///a")
+    },
+    "a number of hosts beside their tables": (
+        {"cluster": NETNS | {"hosts": 2}},
+        "[cluster] hosts = 2: there are also [[hosts]] tables",
+    ),
+    "a number of machines": (
+        {"cluster": SSH | {"hosts": 2}, "hosts": None},
+        '[cluster] hosts = 2: with connection = "ssh" each machine needs its [[hosts]] table',
+    ),
+    "more hosts than addresses": (
+        {"cluster": NETNS | {"hosts": 6, "subnet": "10.0.0.0/29"}, "hosts": None},
+        "[cluster] hosts = 6: subnet 10.0.0.0/29 has addresses for 5",
     ),
     "one table of programs": (
         {"programs": {"name": "node", "command": "node"}},
@@ -301,9 +336,34 @@ command = "./node --id {host}"
     assert [len(inventory.programs_of(host)) for host in inventory.hosts] == [1, 1, 1]
 
 
+def test_hosts_that_differ(tmp_path: Path) -> None:
+    path = tmp_path / "kv.toml"
+    path.write_text("""
+[cluster]
+name = "kv"
+counting = false
+hosts = 5
+[[programs]]
+name = "redis"
+command.h1 = "lead"
+command.others = "follow {h1}"
+init.h5 = "make"
+ready = "run:ask"
+pip = ["a[b,c]>=1,<2.*", "d-e == 1.0rc1"]
+""")
+    inventory = load(path)
+    assert inventory.hosts[-1].address == "198.18.0.5"
+    assert [role.lines for role in inventory.programs[0].roles] == [
+        {"command": "lead", "ready": "ask"},
+        *[{"command": "follow {h1}", "ready": "ask"}] * 3,
+        {"command": "follow {h1}", "init": "make", "ready": "ask"},
+    ]
+
+
 ADDRESSES = {"h1": "198.18.0.1", "h2": "198.18.0.2", "h3": "198.18.0.3"}
 FILLED = {
     "{host} {number} {address}:80": "h2 2 198.18.0.2:80",
+    "{h1}:80 ${h1}": "198.18.0.1:80 ${h1}",
     "--data={data}/x": "--data=/d/x",
     "{peers:7000}": "198.18.0.1:7000,198.18.0.3:7000",
     "{all:{host}=http://{address}:2380}": "h1=http://198.18.0.1:2380,h2=http://198.18.0.2:2380,"
@@ -315,3 +375,25 @@ FILLED = {
 @pytest.mark.parametrize("text", FILLED)
 def test_words_in_braces(text: str) -> None:
     assert fill(text, "h2", ADDRESSES, "/d") == FILLED[text]
+
+
+def test_a_backslash_joins_lines() -> None:
+    line = "a \\\n  b\\\nc \"d\\\ne\" 'f\\\ng' h\\\\\ni"
+    assert split(line) == ("a", "bc", "de", "f\\\ng", "h\\", "i")
+
+
+SHELL_WORDS = {
+    "node > out": ">",
+    "node >/dev/null": ">/dev/null",
+    "node 2>&1": "2>&1",
+    "make && node": "&&",
+    "node --level=$LEVEL": "$LEVEL",
+    "LEVEL=1 node": "LEVEL=",
+    """sh -c 'node $LEVEL | cat' "$HOME > x" \\;""": "",
+    "redis-server --user default on >password --topic $SYS/a|b": "",
+}
+
+
+@pytest.mark.parametrize("line", SHELL_WORDS)
+def test_words_that_are_meant_for_a_shell(line: str) -> None:
+    assert shell_word(line, ["LEVEL"]) == SHELL_WORDS[line]

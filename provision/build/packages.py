@@ -1,0 +1,88 @@
+"""The bundle with the packages that a program's `pip` names, for a host's Python and machine.
+
+pip resolves a list once. The wheels are kept, so the same list later needs no package index, and
+gives the same versions.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import zipfile
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from email import message_from_bytes
+from pathlib import Path
+
+from packaging.requirements import InvalidRequirement, Requirement
+from packaging.utils import canonicalize_name, parse_wheel_filename
+
+from provision.build.cache import cache
+from provision.build.wheels import Bundle, Platform, download, runnable
+
+#: The beginning of these bundles' names.
+PREFIX = "pip-"
+
+
+def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
+    """Return the bundle of a virtual environment with these packages. Raises WheelError."""
+    wanted = sorted(set(requirements))
+    while True:
+        wheels = _wheels(wanted, platform)
+        if not (missing := set(_missing(wanted, wheels, platform)) - set(wanted)):
+            break
+        wanted += sorted(missing)
+    content = runnable({path.name: path.read_bytes() for path in wheels})
+    key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
+    return Bundle(f"{PREFIX}{key}", content, frozenset())
+
+
+def _wheels(requirements: list[str], platform: Platform) -> list[Path]:
+    text = "".join(f"{line}\n" for line in requirements)
+    key = hashlib.sha256(f"{text}{platform}".encode()).hexdigest()[:16]
+    folder = cache() / "wheels" / f"{PREFIX}{key}"
+    if not folder.is_dir():
+        download(text, _dotted(platform.python), platform.machine, folder)
+    return sorted(folder.glob("*.whl"))
+
+
+def _missing(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:
+    """Yield what only the host needs: pip evaluates markers for the controller's Python."""
+    host = {
+        "python_version": _dotted(platform.python[:2]),
+        "python_full_version": _dotted(platform.python),
+        "platform_machine": platform.machine,
+        "platform_system": "Linux",
+        "sys_platform": "linux",
+    }
+    found = {parse_wheel_filename(path.name)[0]: path for path in wheels}
+    todo, seen = [*map(Requirement, wanted)], set()
+    while todo:
+        requirement = todo.pop()
+        requirement.marker = None
+        if str(requirement) in seen:
+            continue
+        seen.add(str(requirement))
+        wheel = found.get(canonicalize_name(requirement.name))
+        if not wheel or not requirement.specifier.contains(
+            parse_wheel_filename(wheel.name)[1], prereleases=True
+        ):
+            yield str(requirement)
+            continue
+        uses = [host | {"extra": extra} for extra in ("", *requirement.extras)]
+        for needed in _dependencies(wheel):
+            if needed.marker is None or any(map(needed.marker.evaluate, uses)):
+                todo.append(needed)
+
+
+def _dependencies(wheel: Path) -> Iterator[Requirement]:
+    with zipfile.ZipFile(wheel) as archive:
+        for name in archive.namelist():
+            if name.endswith(".dist-info/METADATA") and name.count("/") == 1:
+                lines = message_from_bytes(archive.read(name)).get_all("Requires-Dist", [])
+                for line in lines:
+                    with suppress(InvalidRequirement):  # older pips accept more, and have done so
+                        yield Requirement(line)
+
+
+def _dotted(version: tuple[int, ...]) -> str:
+    return ".".join(map(str, version))

@@ -1,0 +1,28 @@
+"""Wheels that tests make, in a folder that pip takes for its index."""
+
+from __future__ import annotations
+
+import zipfile
+from pathlib import Path
+
+import pytest
+
+
+def index(folder: Path, monkeypatch: pytest.MonkeyPatch, packages: dict[str, list[str]]) -> None:
+    """Offer pip only these packages, each with its dependencies. Each has a module, a command by
+    its entry point, and one in its .data folder."""
+    for name, needs in packages.items():
+        info = f"{name}-1.dist-info"
+        members = {
+            f"{name}.py": f"def main(): print('{name}')\n",
+            f"{name}-1.data/scripts/{name}-too": f"#!python\nimport {name}\n{name}.main()\n",
+            f"{info}/entry_points.txt": f"[console_scripts]\n{name.title()} = {name}:main [x]\n",
+            f"{info}/METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n"
+            + "".join(f"Requires-Dist: {line}\n" for line in needs),
+            f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+        }
+        with zipfile.ZipFile(folder / f"{name}-1-py3-none-any.whl", "w") as wheel:
+            for path, text in members.items():
+                wheel.writestr(zipfile.ZipInfo(path), text)
+    monkeypatch.setenv("PIP_NO_INDEX", "1")
+    monkeypatch.setenv("PIP_FIND_LINKS", str(folder))
