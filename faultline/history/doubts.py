@@ -10,11 +10,13 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from faultline.history.evidence import Evidence
-from faultline.history.operation import FAIL, OK, READS, Operation
+from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
 from faultline.history.values import canonical
 
 #: By chance a client's last operations may have no answer, and a key's changes may all be unseen.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10
+#: Most operations of a name that may stand for a part of a client's life.
+RENAMED_TRIES = 5
 #: A shorter time without answers, in seconds, is no outage.
 OUTAGE_SECONDS = 0.2
 #: A fault that began more seconds before the last operation is never excused.
@@ -36,21 +38,26 @@ def silent_clients(
 ) -> Iterator[str]:
     """Yield a sentence for each client that never had an answer.
 
-    A name with one operation is no client, unless it is ``expected``: some tests start a thread for
-    each operation, and Jepsen takes a new name after each timeout.
+    A name that is not ``expected`` may be less than a client. Some tests start a thread for each
+    operation. Jepsen renames a client after each timeout, so a name may live within one fault.
     """
     tried: dict[str, list[Operation]] = {
         name: []
         for name, tally in evidence.clients.items()
         if not tally.answered and (sum(tally) > 1 or name in expected)
     }
+    first_timeout = math.inf
     for operation in history if tried else ():
         if operation.process in tried:
             tried[operation.process].append(operation)
+        if operation.result == UNKNOWN:
+            first_timeout = min(first_timeout, operation.ended)
     for name, operations in tried.items():
+        is_renamed = name not in expected and len(operations) <= RENAMED_TRIES
+        is_renamed = is_renamed and all(one.began >= first_timeout for one in operations)
         if not operations:
             yield f"client {name} recorded no operation"
-        elif not any(map(is_heard, operations)):
+        elif not is_renamed and not any(map(is_heard, operations)):
             yield f"client {name} never had an answer{first_error(operations)}"
 
 

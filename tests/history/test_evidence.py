@@ -113,6 +113,11 @@ def test_too_little_evidence(
             {},
             id="swaps that are refused",
         ),
+        pytest.param(
+            SOUND + dead(range(2, 3), client="a") + dead(range(3, 4), client="a, renamed"),
+            {},
+            id="a client that Jepsen renames after a timeout",
+        ),
         pytest.param(SOUND + dead(range(10, 11)), {}, id="one last try fails"),
         pytest.param(
             pairs(range(2)) + dead(range(2, 5)) + pairs(range(5, 7)) + dead(range(7, 10)),
