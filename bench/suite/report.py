@@ -16,6 +16,8 @@ TYPED = (
     "workers; other systems have two processes or threads."
 )
 INTRODUCTION = {
+    "histories": "One process, from its start: it reads the history of a simulated register from a "
+    "file, and judges it. An invalid history has one stale read.",
     "kernel": "One thread, from bytes in memory to a delta, in a process each, and a Counter of "
     "bytes or of text in memory; `wc -w` (UTF-8 locale), DuckDB and polars from a file, the last "
     "two as whole processes with one thread. What is in memory is counted twice, and the second "

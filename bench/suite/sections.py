@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.suite import growth, kernels, scale, systems
+from bench.suite import growth, histories, kernels, scale, systems
 from bench.suite.cases import (
     BEFORE,
     OURS,
@@ -161,6 +161,7 @@ SECTIONS = {
     "kernel": kernel,
     "growth": growth.growth,
     "scale": scale.scale,
+    "histories": histories.histories,
 }
 
 

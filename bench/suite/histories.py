@@ -1,0 +1,56 @@
+"""Time and memory of the judge of a register, from the file of a history to its verdict."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from pathlib import Path
+
+from bench.console import WrongResult
+from bench.harness import folder
+from bench.suite import simulated, systems
+from bench.suite.cases import OURS, Case, Table
+from bench.suite.plan import Plan
+from bench.suite.systems import RunResult
+
+JUDGE = """
+import pathlib, sys
+from faultline.history.judges import judge
+from faultline.history.operation import read
+print(repr(judge(read(pathlib.Path(sys.argv[1]).read_text()))))
+"""
+
+
+def histories(plan: Plan) -> list[Table]:
+    made = plan.opened.enter_context(folder())
+    long = plan.total // 1000
+    tables = []
+    for length, clients, unanswered, values, verdict in (
+        (long, 50, long // 1000, 0, "valid"),
+        (long, 50, long // 1000, 0, "invalid"),
+        (5000, 10, 100, 5, "valid"),
+        (long // 10, 10, long // 10_000, 5, "valid"),
+    ):
+        operations = simulated.history(length, clients, unanswered, values)
+        if verdict == "invalid":
+            simulated.make_stale(operations)
+        file = made / f"{len(tables)}.jsonl"
+        with file.open("w") as lines:
+            lines.writelines(f"{one.line()}\n" for one in operations)
+        cases = [
+            Case(f"{prefix}{OURS}", partial(_judge, file, code, verdict))
+            for prefix, code in plan.checkouts.items()
+        ]
+        title = f"{length:,} operations of {clients} clients, {unanswered:,} unanswered"
+        tables.append(plan.measure(f"{title}, {values or 'unique'} values, {verdict}", cases))
+    return tables
+
+
+def _judge(file: Path, code: Path, expected: str) -> RunResult:
+    """Judge a file with the code of a checkout."""
+    result, said = systems.whole([sys.executable, "-c", JUDGE, str(file)], memory=True, cwd=code)
+    if said.startswith("unknown"):
+        result.error = said.strip()
+    elif not (result.error or said.startswith(expected)):
+        raise WrongResult(f"a history that is {expected} was judged {said.strip()}")
+    return result
