@@ -27,14 +27,14 @@ def main(data: str, *words: str) -> int:
             os.unlink(log)
         folder = f"{data}/programs/{name}"
         owner = os.stat(folder)
-        is_root = owner.st_uid == 0  # where it is the only user, it may not change its groups
+        is_ours = owner.st_uid == os.geteuid()  # a sole user may not change its groups
         subprocess.run(
             ["find", ".", "-mindepth", "1", "-delete"],
             cwd=folder,
             check=True,
-            user=None if is_root else owner.st_uid,
-            group=None if is_root else owner.st_gid,
-            extra_groups=None if is_root else [],
+            user=None if is_ours else owner.st_uid,
+            group=None if is_ours else owner.st_gid,
+            extra_groups=None if is_ours else [],
         )
     for name in names:
         supervised.call(data, "startProcess", name, False)
