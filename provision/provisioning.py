@@ -205,7 +205,7 @@ class _Provisioning:
                 self.reporter.step(host.name, "your programs" if programs else "")
                 self.reporter.step(host.name, "")
         hosts = [] if self.options.check else texts
-        reasons, errors = readiness.wait(self.cluster, hosts, readiness.READY_SECONDS, twice=True)
+        reasons, errors = readiness.wait(self.cluster, hosts, readiness.READY_SECONDS, steady=True)
         for host, text in texts.items():
             several = len(self.inventory.programs_of(host)) > 1
             found = reasons.get(host.name, {})

@@ -23,7 +23,7 @@ from provision.inventory.programs import Program
 
 #: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
 READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
-AGAIN_SECONDS = 0.3
+STEADY_SECONDS = 1.0
 #: A program is broken if it ends for the third time, or later, this many seconds after the last one
 #: got ready: if no other is starting, and if only some that the inventory lists after it are.
 ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
@@ -85,13 +85,13 @@ def wait(
     seconds: float,
     *,
     every: bool = False,
-    twice: bool = False,
+    steady: bool = False,
 ) -> tuple[Reasons, dict[str, Exception]]:
     """Wait until the programs of these hosts are ready, one is broken, or `seconds` are over.
 
     Return the reasons of those that are not ready, and the errors of hosts that do not answer. The
-    reason of a program that has ended, or is late, has its log's end. With `twice` a host must be
-    ready again after a moment: a daemon answers until its keeper sees the main process end.
+    reason of a program that has ended, or is late, has its log's end. With `steady` no program
+    may end within STEADY_SECONDS of being ready: a daemon answers until its main process ends.
     """
     inventory, deadline = cluster.inventory, time.monotonic() + seconds
     waiting, watch = list(hosts), Watch([p.name for p in inventory.programs], time.monotonic())
@@ -99,11 +99,15 @@ def wait(
 
     def ask(host: Host) -> dict[str, str]:
         left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
-        reasons = unready(cluster.connector(host), inventory, host, left, every=every)
-        if twice and not reasons:
-            time.sleep(AGAIN_SECONDS)
-            return unready(cluster.connector(host), inventory, host, 0, every=every)
-        return reasons
+        connector, folder = cluster.connector(host), inventory.folder(host)
+        earlier = _exits(connector, folder) if steady else {}
+        if (reasons := unready(connector, inventory, host, left, every=every)) or not steady:
+            return reasons
+        time.sleep(STEADY_SECONDS)
+        return {
+            name: f"does not run; it ended at {time.strftime('%H:%M:%S', time.localtime(at))}"
+            for name, at in _exits(connector, folder).items() - earlier.items()
+        }
 
     while True:
         answers, failed = divided(cluster.each(ask, waiting))
@@ -167,6 +171,13 @@ class Watch:
 
 def _is_final(reason: str) -> bool:
     return reason.endswith((NOT_FOUND, OLD_HOST))
+
+
+def _exits(connector: Connector, folder: str) -> dict[str, float]:
+    """Return the time of each program's latest exit (faultline/faults/host/keeper.py)."""
+    lines = connector.run(f"tail -n 100 {folder}/run/exits.history", check=False).stdout
+    found = re.findall(r'"process": "([^"]+)", "at": ([\d.]+),', lines)
+    return {name: float(at) for name, at in found}
 
 
 def _last_words(connector: Connector, inventory: Inventory, host: Host, program: Program) -> str:

@@ -211,6 +211,8 @@ def test_destroy_ends_all_and_a_daemon_is_refused(tmp_path: Path) -> None:
         cluster.fab("pause", "--for", "10m")
         cluster.fab("destroy", "--yes")
         assert not any(map(lives, old))
-        daemon = "setsid --fork python3 -m http.server 7000"
+        # Given a launcher that ends when its server answers, as pg_ctl does
+        wait = 'until bash -c ": </dev/tcp/{address}/7000" 2>&-; do sleep 0.01; done'
+        daemon = f"sh -c 'setsid --fork python3 -m http.server 7000; {wait}'"
         cluster.edit(lambda d: d["programs"][0].update(command=daemon, ready="tcp:7000"))
         assert "must stay in the foreground" in cluster.fab("provision", code=1).stdout
