@@ -101,6 +101,7 @@ def send(number: signal.Signals, pid: int, start: int) -> bool:
         family.kill()
     else:
         family.top.send(KILL_PROGRAM)
+        family.top.send(signal.SIGCONT)  # `slow` stops it too, as does a pause during its start
         family.kill()
         # For supervisord the program runs until then.
         deadline = time.monotonic() + processes.EFFECT_SECONDS

@@ -8,6 +8,7 @@ run; 1 a process does not die, or supervisord does not answer.
 
 from __future__ import annotations
 
+import re
 import signal
 import sys
 import time
@@ -21,16 +22,24 @@ PATIENCE_SECONDS = family.STOP_SECONDS + 1
 
 def begin(data: str, name: str) -> None:
     """Ask for the stop, which begins with SIGTERM. Raises OSError."""
-    supervised.call(data, "stopProcess", name, False)
+    # supervisord refuses it between an exit and the next start.
+    while b"NOT_RUNNING" in supervised.call(data, "stopProcess", name, False):
+        if re.search(rb">(STOPPED|STOPPING|FATAL|UNKNOWN)<", _info(data, name)):
+            return
+        time.sleep(POLL_SECONDS)
 
 
 def finish(data: str, name: str, seconds: float = PATIENCE_SECONDS) -> None:
     """Wait until the stop is done; kill what is left after `seconds`. Raises OSError."""
     deadline = time.monotonic() + seconds
-    while b">STOPPING<" in supervised.call(data, "getProcessInfo", name):
+    while b">STOPPING<" in _info(data, name):
         if time.monotonic() >= deadline:
             _send(signal.SIGKILL, data, name)
         time.sleep(POLL_SECONDS)
+
+
+def _info(data: str, name: str) -> bytes:
+    return supervised.call(data, "getProcessInfo", name)
 
 
 def _send(number: signal.Signals, data: str, name: str) -> None:
