@@ -60,7 +60,10 @@ class Begun(Answer):
     faults: list[Lasting]
     dry_run: bool
     measured: NotRequired[list[Measured]]
-    killed: NotRequired[list[Hit]]
+
+
+class KeptDown(Begun):
+    killed: list[Hit]
 
 
 class Partitioned(Begun):

@@ -23,7 +23,7 @@ from provision.inventory.units import listed
 from provision.result import Result
 
 if TYPE_CHECKING:
-    from faultline.faults.answers import Begun, Ended, Healed, Killed, Partitioned, Wiped
+    from faultline.faults.answers import Begun, Ended, Healed, KeptDown, Killed, Partitioned, Wiped
     from faultline.faults.past_faults import Faults
 
 Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
@@ -119,7 +119,7 @@ class FaultCommands(Commands):
             Duration, "keep it down this long: 5 or 5s, 20m (default: it starts again at once)"
         ] = None,
         **options: Unpack[Process],
-    ) -> "Result[Killed | Begun]":
+    ) -> "Result[Killed | KeptDown]":
         """Kill any process by SIGKILL; supervisord starts it again.
 
         With --for it stays down until the deadline, or until start.

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from typing import cast
 
 from faultline.faults.actions import LastingInjection, begin, end, inject_once
-from faultline.faults.answers import Begun, Ended, Hit, Killed
+from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
@@ -35,7 +36,7 @@ def kill(request: Request, kind: Kind) -> Result[Killed]:
     return inject_once(request, kind, commands)
 
 
-def kill_until_deadline(request: Request) -> Result[Begun]:
+def kill_until_deadline(request: Request) -> Result[KeptDown]:
     def commands(target: Target) -> FaultCommands:
         # An interrupted kill may have left the program paused.
         heal = f"{target.signal('CONT', '$FAULT_BEFORE')}; {target.start}"
@@ -49,11 +50,12 @@ def kill_until_deadline(request: Request) -> Result[Begun]:
 
     with LastingInjection(request, lasting_kill()) as fault:
         fault.begin({target: commands(target) for target in fault.targets})
-        fault.answer["killed"] = [
+        result = cast("Result[KeptDown]", fault.finish())
+        result.answer["killed"] = [
             Hit(host=target.host.name, target=target.name, pid=int(process.split()[0]))
             for target, process in fault.begun.items()
         ]
-        return fault.finish()
+        return result
 
 
 def lasting_kill() -> Kind:
