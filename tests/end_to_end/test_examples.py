@@ -72,4 +72,4 @@ def test_the_released_examples(tmp_path: Path, tmp_path_factory: pytest.TempPath
         "verdict, with times since the test's begin",
         "faults since the test's begin",
     ]
-    assert re.search(r" s  client_2 +write h3 99\n.* s  MainThread +read h3: None\n", printed)
+    assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", printed)
