@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from bench.console import WrongResult
 from bench.harness import folder
 from bench.suite import simulated, systems
-from bench.suite.cases import OURS, Case, Table
+from bench.suite.cases import CPU, OURS, Case, Table
 from bench.suite.plan import Plan
 from bench.suite.systems import RunResult
 
 JUDGE = """
-import pathlib, sys
+import pathlib, sys, time
 from faultline.history.judges import judge
 from faultline.history.operation import read
 print(repr(judge(read(pathlib.Path(sys.argv[1]).read_text()))))
+print(time.process_time())
 """
 
 
@@ -49,8 +51,11 @@ def histories(plan: Plan) -> list[Table]:
 def _judge(file: Path, code: Path, expected: str) -> RunResult:
     """Judge a file with the code of a checkout."""
     result, said = systems.whole([sys.executable, "-c", JUDGE, str(file)], memory=True, cwd=code)
-    if said.startswith("unknown"):
-        result.error = said.strip()
-    elif not (result.error or said.startswith(expected)):
-        raise WrongResult(f"a history that is {expected} was judged {said.strip()}")
-    return result
+    if result.error:
+        return result
+    verdict, seconds = said.splitlines()
+    if verdict.startswith("unknown"):
+        return RunResult(error=verdict)
+    if not verdict.startswith(expected):
+        raise WrongResult(f"a history that is {expected} was judged {verdict}")
+    return replace(result, more={CPU: float(seconds)})
