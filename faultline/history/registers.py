@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 import json
 import math
 from bisect import bisect_right
@@ -12,7 +13,7 @@ from functools import partial
 from faultline.history.operation import FAIL, Operation, shortened
 from faultline.history.search import Search
 from faultline.history.shrinking import shrink
-from faultline.history.steps import EMPTY, Step, by_begin, effect, steps_of, timed
+from faultline.history.steps import EMPTY, Step, by_begin, by_end, effect, steps_of, timed
 from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from faultline.history.zones import Zones
@@ -48,6 +49,10 @@ def judge_register(name: str, operations: Sequence[Operation], deadline: float) 
         return Verdict(UNKNOWN, reason)
     if not part:
         return None
+    # A register that was found empty has lost all its changes. The last one tells when.
+    emptied = max((step.began for step in part if step.expects in EMPTY), default=-math.inf)
+    lost = (step for step in certain if step.ended < emptied and step.makes)
+    part = [*part, *heapq.nlargest(1, lost, key=by_end)]
     part = _smallest([s for s in _with_writes(part, steps) if s.ended < math.inf], checker)
     return _invalid(name, part, steps, operations)
 
@@ -65,7 +70,7 @@ def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
         if len(part) <= FEW:  # reads go first, because a read is shown with its write
             changes = [step for step in part if step.makes]
             shrink([step for step in part if not step.makes], partial(fails, changes))
-        shrink(sorted(part, key=by_begin, reverse=True), partial(fails, []))
+        shrink(sorted(part, key=by_begin), partial(fails, []))
     return part
 
 

@@ -138,7 +138,7 @@ NO_ORDER = "no order explains these"
     ("calls", "reason", "witness"),
     [
         ([("write", 1), ("read", 1), ("write", 2), ("read", 2), ("read", 1)], NO_ORDER, [0, 2, 4]),
-        ([("write", 1), ("read", 1), ("read", None)], NO_ORDER, [0, 2]),
+        ([("write", 1), ("write", 2), ("read", 2), ("read", None)], NO_ORDER, [1, 3]),
         ([("read", None), ("read", 0)], NO_ORDER, [0, 1]),
         ([("write", 1), ("swap", [1, 2]), ("swap", [1, 3])], NO_ORDER, [0, 1, 2]),
         # A write without an answer happens once at most.
