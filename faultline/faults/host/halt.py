@@ -31,11 +31,22 @@ def begin(data: str, name: str) -> None:
 
 def finish(data: str, name: str, seconds: float = PATIENCE_SECONDS) -> None:
     """Wait until the stop is done; kill what is left after `seconds`. Raises OSError."""
-    deadline = time.monotonic() + seconds
+    deadline, is_told = time.monotonic() + seconds, False
     while b">STOPPING<" in _info(data, name):
         if time.monotonic() >= deadline:
             _send(signal.SIGKILL, data, name)
+        else:
+            is_told = is_told or _tell_keeper(data, name)
         time.sleep(POLL_SECONDS)
+
+
+def _tell_keeper(data: str, name: str) -> bool:
+    """Repeat SIGTERM, which is lost if supervisord has only just forked. False without a keeper."""
+    main = family.look(supervised.find(data, name))
+    if not main or not family.is_keeper((keeper := family.of(main).top).pid):
+        return False
+    keeper.send(signal.SIGTERM)
+    return True
 
 
 def _info(data: str, name: str) -> bytes:
