@@ -87,7 +87,10 @@ def _inventory(request: pytest.FixtureRequest) -> Path | None:
     else:
         name = config.getini(INVENTORY)
         folder = config.inipath.parent if config.inipath else config.rootpath
-    return Path(os.path.normpath(folder / os.path.expanduser(name))) if name else None
+    path = Path(os.path.normpath(folder / os.path.expanduser(name))) if name else None
+    if path and not path.exists():
+        pytest.fail(f"{INVENTORY} {name}: no such file: {path}", pytrace=False)
+    return path
 
 
 @pytest.hookimpl(wrapper=True)

@@ -149,7 +149,8 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
         parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
     spans = []
     for key, own in parts.items():
-        host, target, text = (own[0][name] for name in ("host", "target", "text"))
+        widest = max(own, key=lambda part: len(part["text"]))  # of a partition, the host cut off
+        host, target, text = (widest[name] for name in ("host", "target", "text"))
         where = ("partition,", f"{host}:") if key == target else (host, target)
         began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
         ended = None if None in ends else max(ends)

@@ -8,7 +8,7 @@ import os
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -104,10 +104,17 @@ class History:
     def _ask(self, kind: str, key: object, value: Any = ...) -> Iterator[Operation]:
         from http.client import HTTPException  # noqa: PLC0415 - slow, and `fab` needs none
 
-        no_answer = suppress(OSError, HTTPException, *self._no_answer)
         of = plain(key) if isinstance(key, bytes) else str(key)
-        with no_answer, self.operation(self._client(), kind, of, value) as operation:
-            yield operation
+        try:
+            with self.operation(self._client(), kind, of, value) as operation:
+                yield operation
+        except (OSError, HTTPException, *self._no_answer):
+            pass
+        except Exception as error:
+            if (module := type(error).__module__) != "builtins":
+                name = f"{module}.{type(error).__qualname__}"
+                error.add_note(f"If this means that no answer came, write no_answer={name}")
+            raise
 
     def _client(self) -> str:
         """Return the name of the thread that calls, which no other process has."""

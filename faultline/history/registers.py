@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
+from faultline.history.doubts import first_error
 from faultline.history.operation import FAIL, Operation, shortened
 from faultline.history.search import Search
 from faultline.history.shrinking import shrink
@@ -35,7 +36,8 @@ def judge_register(name: str, operations: Sequence[Operation], deadline: float) 
         steps = list(steps_of(operations, deadline))
         certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
         if not any(step.expects for step in certain):
-            return Verdict(UNKNOWN, f"{name} was written, but no read of it succeeded")
+            why = first_error([one for one in operations if one.kind == "read"])
+            return Verdict(UNKNOWN, f"{name} was written, but no read of it succeeded{why}")
         zones = Zones(steps, deadline)
         checker: Checker = zones.conflict
         part = checker(certain)

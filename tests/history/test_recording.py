@@ -48,6 +48,16 @@ def test_what_no_client_hears_may_have_happened() -> None:
     assert history.judge_registers()
 
 
+def test_mistakes_of_a_client_are_named() -> None:
+    history = faultline.History()
+    with pytest.raises(json.JSONDecodeError) as raised, history.write("x", 1):
+        json.loads("")
+    assert raised.value.__notes__[0].endswith("no_answer=json.decoder.JSONDecodeError")
+    with history.write("x", 1), history.read("x"):
+        pass
+    assert history.judge().reason.endswith("no read of it succeeded: the block set no value")
+
+
 def test_a_lost_write_is_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Given many operations and a write that is lost. Expect the log to show that write, the read
     that misses it and the write that this one saw, and nothing else."""

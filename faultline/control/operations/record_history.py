@@ -56,7 +56,8 @@ def record_history(
             hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
         )
     missing = {host: str(error) for host, error in failed.items()}
-    faults = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
+    later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
+    faults = [one for one in later if one["began"] <= end] or later  # else all came too late
     gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
     verdict = judge(operations, faults=faults, gaps=gaps)
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
@@ -166,7 +167,10 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
     longest = nlargest(SHOWN, operations, key=lambda one: one.ended - one.began)
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
-        *(event("clients", "wait", f"{one.kind} {one.of}", one.began, one.ended) for one in waits),
+        *(
+            event("clients", "wait", f"{one.kind} {one.of} waits", one.began, one.ended)
+            for one in waits
+        ),
         *(event(one.process, "witness", str(one), one.began, one.ended) for one in witness),
     ]
 

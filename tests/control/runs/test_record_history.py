@@ -61,7 +61,7 @@ def test_operations_in_a_timeline() -> None:
     operations.append(Operation("other", "read", "x", 100.5, 102.5, UNKNOWN))
     events = client_events(operations, operations[5:6])
     assert [(one["kind"], one["text"]) for one in events] == [
-        ("wait", "read x"),
+        ("wait", "read x waits"),
         ("witness", "write x 5"),
     ]
     table = [*seconds(operations, 100, 102.91)]
