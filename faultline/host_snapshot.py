@@ -116,7 +116,7 @@ class Observer:
                 infos: Any = server.supervisor.getAllProcessInfo()
         except (OSError, Error, HTTPException):
             return []
-        with suppress(ImportError):  # a host of an earlier version has no keepers
+        with suppress(ImportError):  # a host of an earlier version has no reapers
             for info in infos:
                 info["pid"] = import_module("faults.host.family").main_process(info["pid"])
         return [info | {"usage": self._usage(info["pid"])} for info in infos]

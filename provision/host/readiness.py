@@ -174,7 +174,7 @@ def _is_final(reason: str) -> bool:
 
 
 def _exits(connector: Connector, folder: str) -> dict[str, float]:
-    """Return the time of each program's latest exit (faultline/faults/host/keeper.py)."""
+    """Return the time of each program's latest exit (faultline/faults/host/reaper.py)."""
     lines = connector.run(f"tail -n 100 {folder}/run/exits.history", check=False).stdout
     found = re.findall(r'"process": "([^"]+)", "at": ([\d.]+),', lines)
     return {name: float(at) for name, at in found}

@@ -138,11 +138,11 @@ def test_an_exit_ends_all_processes_and_is_listed(cluster: TestCluster) -> None:
 
 
 @with_groups
-def test_a_killed_keeper_leaves_nothing_beside_the_next_start(cluster: TestCluster) -> None:
-    old, keeper = running(cluster), cluster.programs("h1")["node"]
-    os.kill(keeper, signal.SIGKILL)
-    poll(lambda: cluster.programs("h1").get("node", keeper) != keeper)
-    poll(lambda: exits(cluster)[-1:] == ["ended because its keeper was killed"])
+def test_a_killed_reaper_leaves_nothing_beside_the_next_start(cluster: TestCluster) -> None:
+    old, reaper = running(cluster), cluster.programs("h1")["node"]
+    os.kill(reaper, signal.SIGKILL)
+    poll(lambda: cluster.programs("h1").get("node", reaper) != reaper)
+    poll(lambda: exits(cluster)[-1:] == ["ended because its reaper was killed"])
     assert not any(map(lives, old))
     cluster.fab("stop", "--for", "10m")
     assert_down(cluster)

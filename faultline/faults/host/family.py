@@ -1,7 +1,7 @@
 """All processes of a program, and signals that reach every one of them.
 
 A process group does not hold them: PostgreSQL's backends and daemons leave it. But a program's
-keeper (keeper.py) adopts its orphans, so they all stay the keeper's descendants.
+reaper (reaper.py) adopts its orphans, so they all stay the reaper's descendants.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import NamedTuple
 
 from . import processes
 
-#: The signal that has a keeper kill its program, and take that for no exit of the program's own.
+#: The signal that has a reaper kill its program, and take that for no exit of the program's own.
 KILL_PROGRAM = signal.SIGUSR1
 #: Time that a program has to end after SIGTERM.
 STOP_SECONDS = 10.0
-KEEPER = [b"-I", b"-m", b"faults.host.keeper"]
+REAPER = [b"-I", b"-m", b"faults.host.reaper"]
 
 
 class Member(NamedTuple):
@@ -67,20 +67,20 @@ def descendants(pid: int) -> list[Member]:
     return [member for member in found if member.lives]
 
 
-def is_keeper(pid: int) -> bool:
-    return _read(f"/proc/{pid}/cmdline").split(b"\0")[1:4] == KEEPER
+def is_reaper(pid: int) -> bool:
+    return _read(f"/proc/{pid}/cmdline").split(b"\0")[1:4] == REAPER
 
 
 def main_process(pid: int) -> int:
-    """Return the process that a keeper has started; `pid` itself if that is no keeper."""
-    members = descendants(pid) if is_keeper(pid) else []
+    """Return the process that a reaper has started; `pid` itself if that is no reaper."""
+    members = descendants(pid) if is_reaper(pid) else []
     return members[0].pid if members else pid
 
 
 def of(main: Member) -> Family:
-    """Return the processes of a program. Its keeper is none: that must end a paused program."""
-    keeper = look(main.parent) if is_keeper(main.parent) else None
-    return Family(keeper or main, with_top=not keeper)
+    """Return the processes of a program. Its reaper is none: that must end a paused program."""
+    reaper = look(main.parent) if is_reaper(main.parent) else None
+    return Family(reaper or main, with_top=not reaper)
 
 
 def send(number: signal.Signals, pid: int, start: int) -> bool:
@@ -142,7 +142,7 @@ class Family(NamedTuple):
         """Kill all, and wait until they are gone. Raises TimeoutError."""
         deadline = time.monotonic() + processes.EFFECT_SECONDS
         members: list[Member] = []
-        # Without a keeper, the death of a parent takes its children out of the family.
+        # Without a reaper, the death of a parent takes its children out of the family.
         while members := list({m[:2]: m for m in [*_left(members), *self.members()]}.values()):
             # All stop first, so that none acts on the death of another.
             for member in members:

@@ -16,7 +16,7 @@ import time
 from . import family, supervised
 
 POLL_SECONDS = 0.01
-#: Seconds after which a keeper that has not killed its program is helped: it may be slowed.
+#: Seconds after which a reaper that has not killed its program is helped: it may be slowed.
 PATIENCE_SECONDS = family.STOP_SECONDS + 1
 
 
@@ -36,16 +36,16 @@ def finish(data: str, name: str, seconds: float = PATIENCE_SECONDS) -> None:
         if time.monotonic() >= deadline:
             _send(signal.SIGKILL, data, name)
         else:
-            is_told = is_told or _tell_keeper(data, name)
+            is_told = is_told or _tell_reaper(data, name)
         time.sleep(POLL_SECONDS)
 
 
-def _tell_keeper(data: str, name: str) -> bool:
-    """Repeat SIGTERM, which is lost if supervisord has only just forked. False without a keeper."""
+def _tell_reaper(data: str, name: str) -> bool:
+    """Repeat SIGTERM, which is lost if supervisord has only just forked. False without a reaper."""
     main = family.look(supervised.find(data, name))
-    if not main or not family.is_keeper((keeper := family.of(main).top).pid):
+    if not main or not family.is_reaper((reaper := family.of(main).top).pid):
         return False
-    keeper.send(signal.SIGTERM)
+    reaper.send(signal.SIGTERM)
     return True
 
 

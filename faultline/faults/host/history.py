@@ -2,7 +2,7 @@
 
 `<data>/run/faults.history` belongs to root alone. A fault has a line when it begins and one when it
 ends, each with all its fields. The file is not flushed to disk, and errors in writing it are
-ignored. `exits.history` beside it has a line for each exit that no fault caused (keeper.py).
+ignored. `exits.history` beside it has a line for each exit that no fault caused (reaper.py).
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
 
 Such a process has the folder's supervisord in its environment. Or it works inside the folder, and
 names the folder on its command line or runs as one of the users without a terminal: a person's
-shell does none of this. Or it descends from the keeper of a program (faults/host/keeper.py).
+shell does none of this. Or it descends from the reaper of a program (faults/host/reaper.py).
 supervisord gets SIGTERM first and ends its programs; the rest get SIGTERM, then SIGKILL. Redis has
 minutes to save its data. With --now all get SIGKILL at once. Standard library only. Exit codes: 0
 no process is left, 1 a process does not die.
@@ -47,7 +47,7 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
                     is_ours = f"SUPERVISOR_SERVER_URL=unix://{folder}/" in read(name, "environ")
             if is_ours:
                 commands[int(name)] = command
-    parents = [pid for pid, command in commands.items() if is_keeper(command)]
+    parents = [pid for pid, command in commands.items() if is_reaper(command)]
     while parents:
         for pid, command in children.pop(parents.pop(), ()):
             commands[pid] = command
@@ -55,8 +55,8 @@ def processes(folder: str, uids: set[int]) -> dict[int, str]:
     return commands
 
 
-def is_keeper(command: str) -> bool:
-    return command.split()[1:4] == ["-I", "-m", "faults.host.keeper"]
+def is_reaper(command: str) -> bool:
+    return command.split()[1:4] == ["-I", "-m", "faults.host.reaper"]
 
 
 def works_inside(pid: str, folder: str) -> bool:
@@ -120,10 +120,10 @@ def main(folder: str, uids: set[int], now: bool) -> int:
         # supervisord first: otherwise it restarts programs that are killed before it.
         supervisors = [pid for pid, command in remaining.items() if "supervisord" in command]
         send(supervisors, signal.SIGKILL)
-        # A keeper kills its program and ends last: without it, a process forked now would escape.
-        keepers = {pid for pid, command in remaining.items() if is_keeper(command)}
-        send(keepers, signal.SIGUSR1, signal.SIGCONT)
-        send(remaining.keys() - keepers, signal.SIGKILL)
+        # A reaper kills its program and ends last: without it, a process forked now would escape.
+        reapers = {pid for pid, command in remaining.items() if is_reaper(command)}
+        send(reapers, signal.SIGUSR1, signal.SIGCONT)
+        send(remaining.keys() - reapers, signal.SIGKILL)
         time.sleep(POLL_SECONDS)
     return 0
 

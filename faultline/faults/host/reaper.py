@@ -1,10 +1,10 @@
 """The parent of a user's program: no process of the program escapes it, or outlives it.
 
-    python -m faults.host.keeper FOLDER GROUP -- COMMAND...
+    python -m faults.host.reaper FOLDER GROUP -- COMMAND...
 
-supervisord starts the keeper as root, and the keeper starts the command. As a child subreaper
+supervisord starts the reaper as root, and the reaper starts the command. As a child subreaper
 (prctl(2)) it adopts the program's orphans, so faults find them (family.py). When the main process
-ends, the keeper kills all others, and then ends with the same status. It records that exit, unless
+ends, the reaper kills all others, and then ends with the same status. It records that exit, unless
 one of these signals has asked for it:
 
     SIGTERM   all processes get SIGTERM, and SIGKILL after STOP_SECONDS
@@ -38,11 +38,11 @@ AWAITED = {signal.SIGCHLD, *REQUESTS, *PASSED}
 FOREGROUND = "a program must stay in the foreground: no daemon mode, and no & without wait"
 
 
-class Keeper:
+class Reaper:
     def __init__(self, data: str, group: str) -> None:
         self._records, self._group = Path(data, "run", "faults"), group
         self._name = group.rpartition("/")[2]
-        self._mark = Path(data, "run", f"{self._name}.keeper")
+        self._mark = Path(data, "run", f"{self._name}.reaper")
         itself = family.look(os.getpid())
         assert itself  # noqa: S101 - it runs
         self._family = Family(itself, with_top=False)
@@ -63,20 +63,20 @@ class Keeper:
         _end_with(self._code or 0)
 
     def _enter_group(self) -> None:
-        """Enter the program's group, and kill what a keeper that was killed has left there.
+        """Enter the program's group, and kill what a reaper that was killed has left there.
 
         A group without control groups knows only the children of its members, so the adopted
-        orphans need the keeper as a member.
+        orphans need the reaper as a member.
         """
         with suppress(GroupError, OSError):  # the command tries it too, and says why it fails
             groups = hierarchy()
-            # A keeper that ends in order removes this file.
+            # A reaper that ends in order removes this file.
             if self._mark.exists() and groups.pids(self._group):
                 while left := groups.pids(self._group):  # they may fork
                     for member in filter(None, map(family.look, left)):
                         member.send(signal.SIGKILL)
                     time.sleep(processes.POLL_SECONDS)
-                self._record("ended because its keeper was killed")
+                self._record("ended because its reaper was killed")
             self._mark.touch()
             groups.enter(self._group, os.getpid())
 
@@ -88,7 +88,7 @@ class Keeper:
             self._main = main
             return
         try:
-            os.setpgid(0, 0)  # a signal to its own group must not reach the keeper
+            os.setpgid(0, 0)  # a signal to its own group must not reach the reaper
             for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has set them
                 signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
@@ -181,4 +181,4 @@ def _end_with(code: int) -> NoReturn:
 
 if __name__ == "__main__":
     data, group, _, *command = sys.argv[1:]
-    Keeper(data, group).run(command)
+    Reaper(data, group).run(command)
