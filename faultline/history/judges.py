@@ -50,7 +50,9 @@ def judge(
     unknown = [*gaps, *left_out]
     found, unclear = _judge_keys(keys, kinds, deadline)
     if found is None:
-        if evidence.total.answered:
+        if unclear and time.monotonic() > deadline:  # further doubts would change nothing
+            unknown += filter(None, [doubt, *unclear.values()])
+        elif evidence.total.answered:
             unknown += filter(None, [doubt, *_thin(history, evidence, clients), *unclear.values()])
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
