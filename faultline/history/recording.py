@@ -104,11 +104,12 @@ class History:
     def _ask(self, kind: str, key: object, value: Any = ...) -> Iterator[Operation]:
         from http.client import HTTPException  # noqa: PLC0415 - slow, and `fab` needs none
 
+        no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
         of = plain(key) if isinstance(key, bytes) else str(key)
         try:
             with self.operation(self._client(), kind, of, value) as operation:
                 yield operation
-        except (OSError, HTTPException, *self._no_answer):
+        except no_answer:
             pass
         except Exception as error:
             if (module := type(error).__module__) != "builtins":
