@@ -75,10 +75,13 @@ class SessionCluster:
         return exit_lines(self._past()["exits"], self._seconds)
 
     def _past(self) -> dict[str, Any]:
-        """Return the faults and exits since the test's begin, of the hosts that answer."""
+        """Return the faults and exits since the test's begin, and why some are not known."""
         last = wall_clock() - self._began + MARGIN_SECONDS
         past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
         return {
+            "errors": past["errors"]
+            if "errors" in past
+            else {"all hosts": past["error"]["message"]},
             "faults": [f for f in past.get("faults", ()) if (f["ended"] or inf) >= self._began],
             "exits": [one for one in past.get("exits", ()) if one["at"] >= self._began],
         }
@@ -99,9 +102,10 @@ class SessionCluster:
             yield "verdict, with times since the test's begin", verdict.text(self._began)
         try:
             past = self._past()
-            texts = lines(past["faults"], self._seconds) or ["none"]
+            texts = lines(past["faults"], self._seconds)
             texts += exit_lines(past["exits"], self._seconds)
-            yield "faults since the test's begin", "\n".join(texts)
+            texts += [f"not known for {name}: {why}" for name, why in past["errors"].items()]
+            yield "faults since the test's begin", "\n".join(texts) or "none"
             for run in self._surroundings.runs:
                 yield "history, logs and timeline", str(run)
             for host in self._inventory.hosts:

@@ -202,9 +202,8 @@ def _keep(
     for host in inventory.hosts:
         for program in inventory.programs_of(host):
             try:
-                lines = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)[
-                    "lines"
-                ]
+                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                lines = log["lines"]
             except Error as error:
                 lines = [f"the log is missing: {error}"]
             Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
