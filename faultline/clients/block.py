@@ -11,7 +11,7 @@ import re
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -45,9 +45,9 @@ class Clients(History):
 
     run: Path | None = None
 
-    def __init__(self, cluster: CoreCluster, no_answer: NoAnswer) -> None:
+    def __init__(self, cluster: CoreCluster, names: Collection[str], no_answer: NoAnswer) -> None:
         super().__init__(no_answer=no_answer)
-        self._surroundings = surroundings(cluster)
+        self._surroundings, self._clients = surroundings(cluster), names
 
     def _end_running(self, client: str) -> None:
         self._journal.end_running(f"{client}:", self.now(), "its client was ended")
@@ -70,7 +70,7 @@ def clients(
 ) -> Iterator[Clients]:
     """Run clients for the length of the block, and keep their run. ``places``: {client: host}."""
     __tracebackhide__ = True
-    history = Clients(cluster, no_answer)
+    history = Clients(cluster, places, no_answer)
     addresses = {host.name: host.address for host in inventory.hosts}
     modules = {
         name: vars(module).get("__file__")

@@ -7,7 +7,7 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -51,7 +51,8 @@ class History:
         self._journal, self._numbers = Journal(), itertools.count()
         self._zero, self._epoch = clock() - wall_clock(), 0.0
         self._pid, self._surroundings = os.getpid(), Surroundings()
-        self._name = ""
+        self._name = ""  # of the client whose process this is
+        self._clients: Collection[str] = ()  # each must have had an answer, even to one operation
 
     def begin(self) -> None:
         """Count all times from now on, instead of since the epoch."""
@@ -163,7 +164,8 @@ class History:
     def _judge(self, kinds: tuple[str, ...], seconds: float = 60) -> Verdict:
         operations = read(self.lines())
         faults, gaps = (Surroundings.present or self._surroundings).of(operations, self._epoch)
-        verdict = judge(operations, seconds, kinds, faults=faults, gaps=gaps)
+        clients = sorted({one.process for one in operations}.intersection(self._clients))
+        verdict = judge(operations, seconds, kinds, faults, clients, gaps)
         if not verdict:  # pytest shows only a part of an assertion's value
             LOG.warning("%s", verdict)
         return verdict

@@ -126,6 +126,25 @@ def test_a_client_that_hangs_is_ended(
     poll(has_ended)
 
 
+def test_a_client_whose_one_operation_has_no_answer(cluster: faultline.Cluster) -> None:
+    def tries_once(history: Any, host: Any) -> None:
+        with history.write("x", host.name):
+            if host.name == "h2":
+                raise TimeoutError
+        for _ in history.values():
+            if host.name == "h1":
+                with history.read("x") as found:
+                    found.value = "h1"
+
+    with cluster.clients(tries_once) as history:
+        pass
+    assert history.run
+    kept = json.loads((history.run / "verdict.json").read_text())
+    assert (
+        kept["reason"] == history.judge().reason == "client h2 never had an answer: TimeoutError: "
+    )
+
+
 def test_a_mistake_of_a_client_fails_the_block(cluster: faultline.Cluster) -> None:
     async def divides(history: Any, host: Any) -> None:
         for _ in history.values():

@@ -59,7 +59,9 @@ def record_history(
     later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
     faults = [one for one in later if one["began"] <= end] or later  # else all came too late
     gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
-    verdict = judge(operations, faults=faults, gaps=gaps)
+    names = {host.name for host in inventory.hosts}  # `cluster.clients` calls its own h1, or h1.2
+    clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
+    verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
     for host, reason in missing.items():
         listener.warn(f"the faults of {host} are missing: {reason}")
