@@ -43,7 +43,7 @@ class Host:
 
 @dataclass(frozen=True)
 class Shared:
-    """What all clients of a block get. ``work`` is their function and `no_answer`, pickled.
+    """The settings of all clients of a block. ``work`` pickles their function and `no_answer`.
 
     ``path`` and ``modules`` are the block's `sys.path`, and the file of each of its modules.
     """

@@ -1,4 +1,4 @@
-"""What a judge knows besides the operations: the faults of a cluster, and mistakes of the test."""
+"""The surroundings of a history: the faults of a cluster, and mistakes of the test."""
 
 from __future__ import annotations
 

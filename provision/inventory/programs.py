@@ -42,7 +42,7 @@ SERVERS = ("redis", "sentinel")
 
 @dataclass(frozen=True)
 class Role:
-    """What a program does on one host, as the inventory has it. `init` and `ready` may be ""."""
+    """A program's commands on one host, as the inventory has them. `init` and `ready` may be ""."""
 
     host: str
     command: str

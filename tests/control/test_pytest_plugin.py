@@ -45,6 +45,17 @@ def test_is_ended(faultline_cluster):
 """
 
 
+def run_pytest(folder: Path) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", "--strict-markers"],
+        cwd=folder,
+        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+
+
 def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
     """Given a test that leaves a fault, one that fails, and one during which pytest is ended.
     Expect each to begin anew, the failure's report to tell of its faults and programs alone, and
@@ -54,14 +65,7 @@ def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
     (tmp_path / "own.toml").write_text(INVENTORY.format(name=name))
     (tmp_path / "test_own.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text("[pytest]\nfaultline_inventory = own.toml\n")
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "--strict-markers"],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_pytest(tmp_path)
     assert done.returncode == pytest.ExitCode.INTERRUPTED, done.stdout + done.stderr
     assert "1 failed, 1 passed" in done.stdout
     report = done.stdout.partition("faults since the test's begin")[2]
@@ -137,14 +141,7 @@ def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: 
     (tmp_path / "store.toml").write_text(STORE.format(name=name))
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_thin.py").write_text(THIN)
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "--strict-markers"],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(CHECKOUT)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_pytest(tmp_path)
     assert "= 4 passed" in done.stdout, done.stdout + done.stderr
     assert done.stdout.count("a program ended by itself") == 1, done.stdout
     assert re.search(r"itself:\n +[\d.]+ s  h2 redis: ended by SIGKILL", done.stdout), done.stdout

@@ -58,7 +58,7 @@ def post(number: signal.Signals, pid: int, start: int) -> bool:
 
 
 def send(number: signal.Signals, pid: int, start: int) -> bool:
-    """As `post`, but for STOP and KILL wait until the process has stopped, or is gone.
+    """Send a signal; for STOP and KILL, wait until the process has stopped, or is gone.
 
     STOP is sent until one stays pending, so that the loop that slows workers by signals
     (cgroups/slowing.py) does not continue the process. Raises TimeoutError.

@@ -74,10 +74,10 @@ def test_a_file_that_a_command_names_is_sent(node: Node, line: str) -> None:
 
 def test_a_linked_folder_is_sent_or_refused(node: Node) -> None:
     (node.source / "lib").mkdir()
-    (node.source / "shared").mkdir()
-    (node.source / "shared/a").touch()
+    (node.source / "common").mkdir()
+    (node.source / "common/a").touch()
     link = node.source / "lib/more"
-    link.symlink_to("../shared")
+    link.symlink_to("../common")
     assert sent(node, "run", "lib") == ["lib", "lib/more", "lib/more/a"]
     for target, reason in {".": "a folder that contains it", "../../state": "leads out"}.items():
         link.unlink()
