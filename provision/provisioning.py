@@ -15,7 +15,7 @@ from provision.connect import placement
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
-from provision.host import namespaces, readiness
+from provision.host import disk, namespaces, readiness
 from provision.host.actions import PreconditionError
 from provision.host.fact_commands import host_facts, machine_facts
 from provision.host.facts import Facts, gather
@@ -41,6 +41,8 @@ def provision(
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError(problems)
+    if inventory.cluster.disk and (reason := disk.refusal(inventory)):
+        raise ProvisionError(reason)
     tallies = {host.name: Tally() for host in hosts}
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         run = _Provisioning(cluster, options, reporter)

@@ -66,6 +66,11 @@ USERS = _table("""
     setsid        util-linux      util-linux       util-linux  util-linux
     useradd       passwd          shadow-utils     shadow      shadow
 """)
+#: Those of hosts with disks of their own.
+DISKS = _table("""
+    mkfs.ext4     e2fsprogs       e2fsprogs        e2fsprogs   e2fsprogs
+    mount         mount           util-linux       util-linux  util-linux
+""")
 HOST = {**EVERY, **FIREWALL, **USERS}
 #: What some commands need. PYTHON stands for the name of the system's Python, such as python3.
 OTHERS = _table("""
@@ -182,7 +187,7 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
     column = list(INSTALL).index(manager)
     if "python3.11" in names:  # what else needs a Python needs the new one
         python = HOST["python3.11"][column]
-    found = ",".join({**HOST, **OTHERS}[name][column] for name in names)
+    found = ",".join({**HOST, **DISKS, **OTHERS}[name][column] for name in names)
     return list(dict.fromkeys(found.replace("PYTHON", python).split(",")))
 
 

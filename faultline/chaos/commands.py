@@ -14,6 +14,8 @@ from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
 from faultline.chaos.trials import SCENARIO, trials
 from faultline.control.runs.folder import HISTORY, Run, RunError, RunFolders
+from faultline.faults.kind import HOST
+from faultline.faults.table import KINDS
 from faultline.history import operation as history
 from faultline.history.judges import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
@@ -76,7 +78,8 @@ def chaos(
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(str(inventory.path), written, schedule or str(replay))
     for kind, why in () if written or faults else refusals.items():
-        listener.warn(f"no {kind}s are drawn: {why}")
+        if KINDS[kind].program != HOST:  # the inventory has to ask for disks
+            listener.warn(f"no {kind}s are drawn: {why}")
     judgements = []
     with trials(inventory, listener, inputs) as runner:
         for number in range(times):

@@ -12,7 +12,7 @@ from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Step
 from faultline.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
-from faultline.faults.kind import Kind, Strike
+from faultline.faults.kind import HOST, Kind, Strike
 from faultline.faults.table import KINDS
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import History
@@ -101,8 +101,9 @@ class Nemesis:
         hits = targets_hit(answer)
         operation.result = OK
         if self.inventory.redis.replication != "wait":  # there any later primary may lack writes
-            loses_data = kind and kind.loses_data
-            forgets = {hit["host"] for hit in hits if loses_data and hit["target"] == "redis"}
+            loses_data, is_whole = kind and kind.loses_data, kind and kind.program == HOST
+            with_redis = (hit for hit in hits if is_whole or hit["target"] == "redis")
+            forgets = {hit["host"] for hit in with_redis if loses_data}
             lasts = max((float(hit.get("seconds_left", 0)) for hit in hits), default=0.0)
             until = round(self.history.now() + lasts, 3)
             operation.value = {"forgets": sorted(forgets), "until": until}

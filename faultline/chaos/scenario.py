@@ -23,7 +23,7 @@ from typing import Any
 
 import toml
 
-from faultline.faults.kind import ANY, LINKS, Kind
+from faultline.faults.kind import ANY, HOST, LINKS, Kind
 from faultline.faults.table import COMMANDS, KINDS, ended_by
 from provision.exit_codes import UsageError
 from provision.inventory.fields import nearest
@@ -72,7 +72,7 @@ class Scenario:
 
 def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
     """Return the kinds that can be drawn on a cluster, by the names that `--faults` takes."""
-    has_target = {ANY: bool(inventory.programs), LINKS: True}
+    has_target = {ANY: bool(inventory.programs), LINKS: True, HOST: True}
     by_name: dict[str, list[Kind]] = {}
     for kind in (KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])):
         can_hit = has_target.get(kind.program, inventory.cluster.counting)
@@ -93,7 +93,7 @@ def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
     if kind.program == ANY:
         own = [(program.name, host) for program in inventory.programs for host in program.hosts]
         words.append("--process {} --host {}".format(*rng.choice(own)))
-    elif kind.program != LINKS:
+    elif kind.program not in (LINKS, HOST):
         hosts = {"driver": inventory.origins, "redis": inventory.redis_hosts}
         words.append(f"--host {rng.choice(hosts.get(kind.program, inventory.hosts)).name}")
     if kind.program == "worker":

@@ -9,7 +9,7 @@ from typing import Self, TypeVar
 from faultline.faults import remote
 from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
 from faultline.faults.host.engine import FaultRequest
-from faultline.faults.kind import ANY, FaultCommands, Kind
+from faultline.faults.kind import ANY, HOST, FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.report import A, Report
 from faultline.faults.targets import Target, select
@@ -33,7 +33,7 @@ class Injection(Report[A]):
     def __init__(self, request: Request, kind: Kind, answer: A) -> None:
         super().__init__(request.listener, answer)
         if reason := kind.refusal(request.inventory):
-            raise UsageError(reason)
+            raise UsageError(f"{kind.name}: {reason}")
         self.targets, seed = select(request, kind.program)
         # Where nothing counts, a program named redis is the user's own.
         self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
@@ -157,7 +157,7 @@ def end(request: Request, kind: Kind, *others: Kind) -> Result[Ended]:
     """End the faults of these kinds and their short forms on the named targets, or on all."""
     report = Report(request.listener, Ended(healed=[]))
     affected, named = named_hosts(request.inventory, "--host", request.host), None
-    if request.process or kind.program != ANY:
+    if request.process or kind.program not in (ANY, HOST):
         targets, _ = select(request._replace(all=True), kind.program)
         affected = list(dict.fromkeys(target.host for target in targets))
         named = {(target.host.name, target.name) for target in targets}
@@ -173,7 +173,8 @@ def end(request: Request, kind: Kind, *others: Kind) -> Result[Ended]:
         by_host = report.succeeded(remote.end_matching(hosts, affected, matches))
     for fault in (fault for ending in by_host.values() for fault in ending.ended):
         report.answer["healed"].append(fault["id"])
-        report.say(f"{fault['host']} {fault['target']}: no longer {fault['text']}")
+        target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
+        report.say(f"{fault['host']}{target}: no longer {fault['text']}")
     if not report.answer["healed"] and not report.errors:
         report.say(f"no {kind.name} is in force there: nothing to end")
     return report.result()

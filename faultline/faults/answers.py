@@ -66,6 +66,12 @@ class KeptDown(Begun):
     killed: list[Hit]
 
 
+class PowerCut(KeptDown):
+    """``shortened``: by host and path, the bytes by which files have become shorter."""
+
+    shortened: dict[str, dict[str, int]]
+
+
 class Partitioned(Begun):
     id: str
     seconds: float

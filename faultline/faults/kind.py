@@ -12,8 +12,8 @@ from provision.inventory.model import Inventory
 
 #: Timelines and the dashboard show a fault by this. A frozen process still counts as running.
 Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]
-#: In place of a program: any process, which --process names; and the links between hosts.
-ANY, LINKS = "*", "links"
+#: In place of a program: any process, which --process names; the links between hosts; a host.
+ANY, LINKS, HOST = "*", "links", ""
 
 
 class FaultCommands(NamedTuple):
@@ -42,7 +42,7 @@ class Kind:
     #: The command that begins it. Hosts store this name.
     name: str
     effect: Effect
-    #: Its target: worker, driver, redis, ANY or LINKS.
+    #: Its target: worker, driver, redis, ANY, LINKS or HOST.
     program: str = ANY
     #: The command that ends it before its deadline.
     ends: str = ""
@@ -57,7 +57,7 @@ class Kind:
     #: Its name for `fab chaos --faults`; "" if chaos never draws it.
     drawn_as: str = ""
     #: The options that chaos and the dashboard give it, besides its target and --for; or a function
-    #: that draws them.
+    #: that draws them, for LINKS and HOST with the target.
     options: str = ""
     draw: Callable[[Random, Inventory], str] | None = None
     #: For a fault that is only armed, and takes effect when work reaches it: lists the strikes so

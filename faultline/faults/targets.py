@@ -11,7 +11,7 @@ import random
 import shlex
 from dataclasses import dataclass
 
-from faultline.faults.kind import ANY
+from faultline.faults.kind import ANY, HOST
 from faultline.faults.options import Request, seed_of
 from provision.exit_codes import UsageError
 from provision.host.layout import EXTRA_WORKERS, program_names
@@ -24,7 +24,10 @@ from provision.named_inventory import named_hosts, require_counting
 
 @dataclass(frozen=True)
 class Target:
-    """One supervised program on one host. `name` is as in status: worker-0, redis, node."""
+    """One supervised program on one host. `name` is as in status: worker-0, redis, node.
+
+    With the name HOST it is the whole host.
+    """
 
     inventory: Inventory
     host: Host
@@ -36,7 +39,7 @@ class Target:
 
     @property
     def label(self) -> str:
-        return f"{self.host.name} {self.name}"
+        return f"{self.host.name} {self.name}".rstrip()
 
     @property
     def program(self) -> str:
@@ -103,7 +106,11 @@ def select(request: Request, program: str) -> tuple[list[Target], int | None]:
     """
     if program == "redis":  # not a program of the user's own with that name
         require_counting(request.inventory)
-    matching = _matching(request, request.process if program == ANY else program)
+    if program == HOST:
+        hosts = named_hosts(request.inventory, "--host", request.host)
+        matching = [Target(request.inventory, host, HOST) for host in hosts]
+    else:
+        matching = _matching(request, request.process if program == ANY else program)
     if request.all and request.random:
         raise UsageError("--all and --random exclude each other: choose one")
     if request.seed is not None and not request.random:

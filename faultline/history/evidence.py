@@ -142,7 +142,8 @@ def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
 def _spans(faults: Sequence[Fault]) -> list[During]:
     """Return the faults by their begins.
 
-    Each host lists its part of a partition. It is one fault, which begins with its last part.
+    Each host lists its part of a partition or power cut. It is one fault, which begins with its
+    last part.
     """
     parts: dict[object, list[Fault]] = defaultdict(list)
     for place, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):
@@ -151,7 +152,10 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
     for key, own in parts.items():
         widest = max(own, key=lambda part: len(part["text"]))  # of a partition, the host cut off
         host, target, text = (widest[name] for name in ("host", "target", "text"))
-        where = ("partition,", f"{host}:") if key == target else (host, target)
+        where = (host, target)
+        if key == target and (kind := widest.get("fault", "partition")):
+            hosts = host if kind == "partition" else ", ".join(part["host"] for part in own)
+            where = (f"{kind},", f"{hosts}:")
         began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
         ended = None if None in ends else max(ends)
         spans.append(During(" ".join(filter(None, (*where, text))), began, ended, Tally()))

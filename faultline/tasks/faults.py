@@ -23,7 +23,16 @@ from provision.inventory.units import listed
 from provision.result import Result
 
 if TYPE_CHECKING:
-    from faultline.faults.answers import Begun, Ended, Healed, KeptDown, Killed, Partitioned, Wiped
+    from faultline.faults.answers import (
+        Begun,
+        Ended,
+        Healed,
+        KeptDown,
+        Killed,
+        Partitioned,
+        PowerCut,
+        Wiped,
+    )
     from faultline.faults.past_faults import Faults
 
 Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
@@ -44,6 +53,10 @@ class Program(TypedDict, total=False):
 
 class LastingProgram(Program, total=False):
     for_: For
+
+
+class WholeHosts(Program, total=False):
+    all: Annotated[bool, "all hosts"]
 
 
 class Workers(Program, total=False):
@@ -418,6 +431,59 @@ class FaultCommands(Commands):
 
         request = Request(self._open(), self._listener, for_=for_, dry_run=dry_run)
         return partition(request, PartitionOptions(**shape), unmeasured)
+
+    @lasting
+    @own_process
+    @command
+    def power_cut(
+        self,
+        *,
+        for_: Annotated[
+            Duration, "keep it off this long: 5 or 5s, 20m (default: it starts again at once)"
+        ] = None,
+        **options: Unpack[WholeHosts],
+    ) -> "Result[PowerCut]":
+        """Kill all processes of a host, and drop their unsynced writes.
+
+        Several hosts lose power at one moment. It needs root, and [cluster] disk in the inventory.
+
+        Example: fab power-cut --host h2 --for 5
+        """
+        from faultline.faults.kinds.disk import power_cut
+
+        return power_cut(Request(self._open(), self._listener, for_=for_, **options))
+
+    @own_process
+    @command
+    def power_on(self, *, host: OnlyHosts = None) -> "Result[Ended]":
+        """Start the hosts that power-cut --for keeps off.
+
+        Example: fab power-on --host h2
+        """
+        from faultline.faults.actions import end
+        from faultline.faults.kinds.disk import POWER_CUT
+
+        return end(Request(self._open(), self._listener, host), POWER_CUT)
+
+    @lasting
+    @own_process
+    @command
+    def fill_disk(
+        self,
+        *,
+        off: Annotated[bool, "free the disk again"] = False,
+        for_: For = None,
+        **options: Unpack[WholeHosts],
+    ) -> "Result[Begun | Ended]":
+        """Fill a host's disk until a deadline.
+
+        It needs root, and [cluster] disk in the inventory.
+
+        Example: fab fill-disk --host h2 --for 30
+        """
+        from faultline.faults.kinds.disk import fill_disk
+
+        return fill_disk(Request(self._open(), self._listener, for_=for_, **options), off=off)
 
     @command
     def faults(

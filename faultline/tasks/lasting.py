@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 #: The keys of all answers that a `Fault` can be (faults/answers.py).
 Key = Literal[
-    "faults", "dry_run", "seed", "errors", "measured", "killed", "healed",
+    "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
     "id", "seconds", "cuts", "links", "firewall", "reachability",
 ]  # fmt: skip
 #: The faults on processes that open blocks hold, by ID: their inventory, kind, host and target.

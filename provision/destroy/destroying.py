@@ -1,9 +1,9 @@
 """`fab destroy`: remove what provision made, and nothing else.
 
 It also works after an unfinished provision, and may be repeated. On each host it ends the processes
-of the data folder, then removes its unit and folder. With the last host of a cluster on a machine
-it also removes the Python environments and the users that carry the cluster's comment. Packages
-stay.
+of the data folder, then removes its unit, disk and folder. With the last host of a cluster on a
+machine it also removes the Python environments and the users that carry the cluster's comment.
+Packages stay.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from provision.connect.hosts import Hosts
 from provision.destroy import removal
 from provision.exclusive import cluster_lock, exclusive_hosts
 from provision.exit_codes import CommandError
-from provision.host import facts, namespaces
+from provision.host import disk, facts, namespaces
 from provision.host.layout import ROSTER
 from provision.host.operations import MACHINE_LOCK
 from provision.host.server_commands import python
@@ -131,6 +131,10 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                     raise
             step("remove its unit", removal.UNIT.format(**fill))
             step("end its processes", end.command, end.stdin)
+            unmount = disk.command("unmount its disk", inventory, host, "remove")
+            step(
+                unmount.reason, removal.DISK.format(unmount=unmount.command, **fill), unmount.stdin
+            )
             step("remove its control groups", removal.GROUPS.format(**fill))
             step("remove its folders and users", f"{MACHINE_LOCK} sh -c {quote(folders)}")
             if not tallies[name].changed:

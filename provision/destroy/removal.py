@@ -40,6 +40,9 @@ if {folder}/env/bin/python -I -c 'import cgroups' 2>/dev/null; then
     for group in $groups; do echo "{changed}$group"; done
 fi
 """
+DISK = """
+if [ -e {folder}/disk.img ] || [ -e {folder}/disk ]; then {unmount} && echo '{changed}its disk'; fi
+"""
 UNIT = """
 set -e
 unit={unit_path}

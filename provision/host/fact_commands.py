@@ -12,7 +12,7 @@ from provision.connect.placement import MARK
 from provision.host import facts, server_commands
 from provision.host.exposure import exposed_script
 from provision.host.facts import Fact
-from provision.host.layout import ROSTER
+from provision.host.layout import ON_DISK, ROSTER
 from provision.host.readiness import ready_command
 from provision.inventory.model import Host, Inventory
 
@@ -49,6 +49,7 @@ def needed_programs(inventory: Inventory) -> list[str]:
     names = [*system_programs.EVERY]
     names += system_programs.FIREWALL if abilities(inventory).has_firewall else ()
     names += system_programs.USERS if inventory.redis_user != "root" else ()
+    names += system_programs.DISKS if inventory.cluster.disk else ()
     if not inventory.cluster.counting or server_commands.named_server(inventory):
         names.remove("redis-server")
     return names
@@ -119,6 +120,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl",
             facts.words,
         ),
+        Fact("disk", disk_script(folder), facts.words),
         Fact("pending", f"ls {folder}/run/pending", facts.words),
         Fact("listeners", listeners_script(base, host.address, redis.port), facts.listeners),
         Fact(
@@ -155,6 +157,20 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             facts.library,
         ),
     ]
+
+
+def disk_script(folder: str) -> str:
+    """Return a script that prints words about a host's own disk.
+
+    `loop`: the kernel has loop devices. `image`, and its size: there is one. `mounted`: it is.
+    `linked`: it holds all data.
+    """
+    links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
+    return (
+        f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
+        f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
+        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
+    )
 
 
 def foreign_script(*folders: str) -> str:

@@ -68,7 +68,7 @@ class Facts:
     "" without that file. `not_ready`: the reasons, by name, why programs of the user's own are not
     ready. `redis_users`: the users in users.acl. `config`: wc.json. `stale`: the host was changed
     after the facts were gathered. `is_root`: commands run as root, and so can give files away.
-    `server_version`: as in "Redis 7.0".
+    `server_version`: as in "Redis 7.0". `disk`: the words of `disk_script` in fact_commands.py.
     """
 
     python: tuple[int, ...] = ()
@@ -102,6 +102,7 @@ class Facts:
     append_only: str = ""
     redis_users: frozenset[str] = frozenset()
     config: dict[str, Any] = field(default_factory=dict)
+    disk: frozenset[str] = frozenset()
     stale: bool = False
 
 
@@ -145,7 +146,10 @@ def users(text: str) -> dict[str, UserFact]:
 
 
 def paths(text: str) -> dict[str, PathFact]:
-    """Parse lines of find, `path|type|mode|owner|group|target`, then lines of sha256sum."""
+    """Parse lines of find, `path|type|mode|owner|group|target`, then lines of sha256sum.
+
+    A link to the host's own disk stands for the folder there.
+    """
     kinds = {"f": "file", "d": "directory", "l": "link"}
     facts: dict[str, PathFact] = {}
     digests: dict[str, str] = {}
@@ -155,6 +159,9 @@ def paths(text: str) -> dict[str, PathFact]:
         elif line.count("|") == 5:
             path, kind, mode, owner, group, target = line.split("|")
             facts[path] = PathFact(kinds.get(kind, "other"), mode, owner, group, target)
+    for path in [path for path, fact in facts.items() if fact.target.startswith("disk/")]:
+        if moved := facts.get(f"{path.rpartition('/')[0]}/{facts.pop(path).target}"):
+            facts[path] = moved
     return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in facts.items()}
 
 

@@ -37,6 +37,10 @@ def scales(inventory: Inventory, host: Host) -> bool:
 FORMAT = 1
 
 
+#: The folders that a host's own disk holds. faultline/faults/host/disk.py has the hosts' copy.
+ON_DISK = ("redis", "sentinel", "jobs", "programs")
+
+
 def cuts_folder(folder: str) -> str:
     """Return the folder that lists the cuts of a host without a firewall."""
     return f"{folder}/run/cuts"
@@ -77,6 +81,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     inside = (
         *("etc", "etc/secrets", "log", "run", "redis", "sentinel", "jobs", "crash", "env"),
         "programs",
+        *(f"disk/{name}" for name in ON_DISK),
     )
     programs = [program.name for program in inventory.programs_of(host)]
     return [

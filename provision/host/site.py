@@ -1,7 +1,8 @@
 """The wanted state of a host: its operations, their arguments and their order.
 
 A stage is a function from facts to actions. Facts are gathered again only after packages were
-installed; after other changes they are marked stale, and list the restarts that are pending.
+installed or the disk has changed; after other changes they are marked stale, and list the restarts
+that are pending.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import abilities
 from provision.connect.placement import LOOPBACK
-from provision.host import operations, programs, sentinel, server_commands, templates, view
+from provision.host import disk, operations, programs, sentinel, server_commands, templates, view
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.fact_commands import redis_failure
 from provision.host.facts import Facts
@@ -83,8 +84,14 @@ class Site:
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.stages = (
             Stage(self.software, gather_again=True, step="system packages"),
+            Stage(lambda facts: disk.mounted(facts, inventory, host), gather_again=True),
             Stage(self.base, step="ports and users"),
             Stage(self.files, step="Python environment"),
+            Stage(
+                lambda facts: disk.moved(facts, inventory, host, self._save_redis()),
+                gather_again=True,
+                step="disk" * bool(inventory.cluster.disk),
+            ),
             Stage(self.programs, step="supervisord"),
             Stage(self.library, step="Redis functions" if self.has_redis else ""),
         )

@@ -42,7 +42,7 @@ DURABILITY = {"wait": "aof", "raft": "log"}
 class Cluster:
     """provision/connect/placement.py replaces the `connection` "auto". It sets `one_user` if plain
     processes cannot change their user, `fallback` to the reason against namespaces, and `written`
-    to the inventory's own addresses if hosts have got others."""
+    to the inventory's own addresses if hosts have got others. `disk` is in bytes, 0 for none."""
 
     name: str
     connection: str
@@ -53,6 +53,7 @@ class Cluster:
     one_user: bool = False
     fallback: str = ""
     written: tuple[str, ...] = ()
+    disk: int = 0
 
 
 @dataclass(frozen=True)

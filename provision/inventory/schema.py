@@ -21,6 +21,8 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "hosts": fields.number(1, 253, default=None),
         # false: no Redis, workers and drivers, only programs of the user's own.
         "counting": fields.boolean(default=True),
+        # The size of an image for each host's data; without one they are on the machine's disk.
+        "disk": fields.size(0, minimum=64 << 20),
     },
     "redis": {
         "port": fields.number(1, 65535, default=6379),

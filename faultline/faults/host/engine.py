@@ -22,6 +22,7 @@ from .records import Record, Records
 
 COMMAND_SECONDS = 20.0  # a command of a fault that takes longer is killed
 PAUSES = ("pause", "pause-worker")  # faults that stop a process, which their `before` identifies
+POWER_CUT = "power-cut"
 COMMAND_SHOWN = 200  # characters of a command that an error repeats
 
 
@@ -130,20 +131,19 @@ def end(records: Records, record: Record) -> None:
 
 
 def _is_healed_later(records: Records, record: Record) -> bool:
-    """Return True if the healing of another fault on the target ends with the same command.
+    """Return True if the healing of another fault does the same.
 
-    Both `stop` and `kill --for` keep a program down: the one that ends last starts it.
+    `stop`, `kill --for` and a power cut keep a program down: the one that ends last starts it.
     """
-    return any(
-        (other.target, _last(other.heal)) == (record.target, _last(record.heal))
-        and other.fault != record.fault
-        and not is_stale(records, other)
-        for other in records.all()
-    )
+    others = [one for one in records.all() if one.id != record.id and not is_stale(records, one)]
+    if program := keeps_down(record):
+        return any(one.fault == POWER_CUT or keeps_down(one) == program for one in others)
+    return record.target == record.id and any(one.heal == record.heal for one in others)
 
 
-def _last(commands: str) -> str:
-    return commands.rpartition("; ")[2]
+def keeps_down(record: Record) -> str:
+    """Return supervisord's name of the program that a fault's healing starts, or ""."""
+    return record.heal.partition("/supervisord.conf start ")[2]
 
 
 def _repeat(records: Records, record: Record, apply: str) -> None:

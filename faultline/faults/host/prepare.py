@@ -19,9 +19,12 @@ import subprocess
 import sys
 import tarfile
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
 from zlib import crc32
+
+from .disk import sync
 
 #: An INIT that leaves the folder empty gets this file, or it would run again.
 INITIALIZED = ".initialized"
@@ -62,6 +65,8 @@ def main(state: str, archive: str, *words: str) -> int:
     elif init and init != record["init"]:
         sys.stderr.write("init is new, and runs only in an empty folder: restart --empty\n")
     record["unfinished"] = False
+    if is_first or record != json.loads(path.read_bytes()):
+        _sync()
     _save(path, record)
     os.utime(state, (time.time(),) * 2)
     return 0
@@ -127,6 +132,15 @@ def _run(init: list[str]) -> str:
     return f"ended with exit code {code}" if code else ""
 
 
+def _sync() -> None:
+    """Have all files on disk before the record says so: a power cut would leave them empty."""
+    for folder, _, names in os.walk("."):
+        for path in (Path(folder, name) for name in (*names, ".")):
+            if (path.is_file() or path.is_dir()) and not path.is_symlink():
+                with suppress(PermissionError):
+                    sync(path)
+
+
 def _save(path: Path, record: Record) -> None:
     """Replace the record, durably: after a power cut an old one could have the folder emptied."""
     content, new = json.dumps(record).encode(), path.with_suffix(".new")
@@ -137,9 +151,7 @@ def _save(path: Path, record: Record) -> None:
         file.flush()
         os.fsync(file)
     new.replace(path)
-    folder = os.open(path.parent, os.O_RDONLY)
-    os.fsync(folder)
-    os.close(folder)
+    sync(path.parent)
     os.utime(path.parent, (0, 0))  # the program has not begun
 
 

@@ -30,14 +30,25 @@ def find(data: str, name: str) -> int:
     return family.main_process(int(found[1])) if found else 0
 
 
+def names(data: str) -> list[str]:
+    """Return the names of all programs, each with its group. Raises OSError."""
+    answer = call(data, "getAllProcessInfo", "").decode(errors="replace")
+    groups, own = (
+        re.findall(rf"<name>{key}</name>\s*<value><string>([^<]*)", answer)
+        for key in ("group", "name")
+    )
+    return [f"{group}:{name}" for group, name in zip(groups, own, strict=True)]
+
+
 def call(data: str, method: str, name: str, *flags: bool) -> bytes:
-    """Return the XML that supervisord answers to a method with these parameters.
+    """Return the XML that supervisord answers to a method with these parameters; "" is no name.
 
     Raises OSError if it does not answer.
     """
     path = f"{data}/run/supervisor.sock"
     name = name.replace("&", "&amp;").replace("<", "&lt;")
-    values = [f"<string>{name}</string>", *(f"<boolean>{flag:d}</boolean>" for flag in flags)]
+    values = [f"<string>{name}</string>"] * bool(name)
+    values += [f"<boolean>{flag:d}</boolean>" for flag in flags]
     parameters = "".join(f"<param><value>{value}</value></param>" for value in values)
     body = (
         f"<methodCall><methodName>supervisor.{method}</methodName>"

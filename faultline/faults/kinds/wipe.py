@@ -52,14 +52,14 @@ def _commands(target: Target) -> FaultCommands:
     could have put a link among them.
     """
     signal = target.tool("faults.host", "signal")
-    user, files = target.inventory.redis_user, f"{target.folder}/redis"
+    user, files = target.inventory.redis_user, f"{target.folder}/redis/"
     return FaultCommands(
         text="killed by SIGKILL, its files deleted",
         before=target.process,
         apply=(
             f"{signal} STOP $FAULT_BEFORE || exit 1; group=${{FAULT_BEFORE% *}};"
             ' kill -s STOP -- "-$group";'
-            f" {run_as(user)}find {files} -mindepth 1 -delete; code=$?;"
+            f" {run_as(user)}find {files} -mindepth 1 -delete; code=$?; sync {files};"
             ' kill -s KILL -- "-$group"; exit $code'
         ),
         heal=f"{signal} KILL $FAULT_BEFORE || :",

@@ -23,6 +23,8 @@ def changed_settings(client: redis.Redis, path: Path) -> dict[str, str]:
     file's values."""
     lines = [shlex.split(line, comments=True) for line in path.read_text().splitlines()]
     wanted = {name: " ".join(values) for name, *values in filter(None, lines)}
+    if "dir" in wanted:  # Redis names it without links
+        wanted["dir"] = str(Path(wanted["dir"]).resolve())
     running: Any = client.config_get(*wanted)
     values = {_text(name): _text(value) for name, value in running.items()}
     return {

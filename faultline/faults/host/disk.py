@@ -1,0 +1,210 @@
+"""A host's own disk: an ext4 image on a loop device, with the host's data. Runs as root.
+
+    python -m faults.host.disk VERB FOLDER [BYTES]
+
+    make BYTES    check that the data fit; make and mount an image, unless there is one
+    mount         mount the image
+    move BYTES    move the data to an image of this size; with 0 back to the machine's disk
+    remove        unmount the image, and wait until its device is free
+
+FOLDER/disk.img is mounted at FOLDER/disk, and each folder of DATA is a link to there. So while it
+is not mounted, no program can start without its data. Each verb may be killed and repeated: a
+folder's data are in the image unless FOLDER has a real folder of that name.
+
+This file needs no other, because `provision` and `destroy` send its text to hosts.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+DATA = ("redis", "sentinel", "jobs", "programs")
+#: `discard` keeps the image sparse. `noinit_itable` keeps the kernel from writing it by itself.
+OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"
+#: The share of a new image that data may take; ext4 needs some for itself.
+ROOM = 0.8
+RELEASE_SECONDS = 30.0
+
+
+class Disk:
+    """Methods raise OSError."""
+
+    def __init__(self, folder: str) -> None:
+        self.folder = Path(os.path.realpath(folder))
+        self.image, self.point = self.folder / "disk.img", self.folder / "disk"
+        self.copy, self._aside = self.folder / "disk.new", self.folder / "disk.tmp"
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        with opened(self.folder) as folder:
+            fcntl.flock(folder, fcntl.LOCK_EX)
+            yield
+
+    def device(self) -> Path | None:
+        """Return the folder below /sys of the device that is mounted; None if none is.
+
+        Raises OSError if that is not this image.
+        """
+        if not os.path.ismount(self.point):
+            return None
+        number = self.point.stat().st_dev
+        device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
+        if not self._is_ours(device):
+            raise OSError(f"{self.point} has another disk than {self.image}: unmount that yourself")
+        return device
+
+    def make(self, size: int) -> None:
+        there = [f"{self.folder / name}/" for name in DATA if (self.folder / name).exists()]
+        used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
+        if self._size() != size and used > size * ROOM:
+            raise OSError(
+                f"its data take {used >> 20} MiB: write at least [cluster] disk ="
+                f' "{int(used / ROOM) // 2**20 + 1}MiB"'
+            )
+        if self._exists():
+            return
+        self.copy.unlink(missing_ok=True)
+        self.copy.touch(0o600)
+        os.truncate(self.copy, size)
+        run("mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", "lazy_journal_init", self.copy)
+        self.take_copy()
+        try:
+            self._attach()
+        except OSError:
+            self.image.unlink()
+            self.point.rmdir()
+            raise
+
+    def take_copy(self) -> None:
+        """Replace the image by the copy in one step."""
+        sync(self.copy)
+        self.copy.replace(self.image)
+        sync(self.folder)
+
+    def mount(self) -> None:
+        self._attach()
+        for name in DATA:
+            if not os.path.lexists(self.folder / name):
+                (self.point / name).mkdir(exist_ok=True)
+                (self.folder / name).symlink_to(f"{self.point.name}/{name}")
+
+    def unmount(self) -> None:
+        if self.device():
+            run("umount", "--lazy", self.point)
+        # This also unmounts it in the mount namespaces of other hosts' programs.
+        with suppress(FileNotFoundError):
+            self.point.rmdir()
+
+    def move(self, size: int) -> None:
+        """No program of the host may run."""
+        self.folder.chmod(0o700)  # no other user may put links in the way of root's copies
+        try:
+            if self._exists() and self._size() != size:
+                self._move_out()
+            if size:
+                self.make(size)
+                self._move_in()
+        finally:
+            self.folder.chmod(0o755)
+
+    def remove(self) -> None:
+        self.unmount()
+        deadline = time.monotonic() + RELEASE_SECONDS
+        while used := [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]:
+            if time.monotonic() > deadline:
+                raise OSError(
+                    f"a process has a file of /dev/{used[0]} open, or works there: end it"
+                )
+            time.sleep(0.02)
+
+    def _move_in(self) -> None:
+        self.mount()
+        self._clear(self._aside)
+        self._aside.mkdir()
+        for path in (self.folder / name for name in DATA):
+            if not path.is_symlink():
+                self._copy(path, self.point / path.name)
+                path.rename(self._aside / path.name)
+                self.mount()
+        run("sync", "-f", self.point)
+        sync(self.folder)
+        self._clear(self._aside)
+
+    def _move_out(self) -> None:
+        self.mount()
+        for path in (self.folder / name for name in DATA):
+            if path.is_symlink():
+                self._copy(self.point / path.name, self._aside)
+                path.unlink()
+                self._aside.rename(path)
+        sync(self.folder)
+        self._clear(self._aside)
+        self.unmount()
+        self.copy.unlink(missing_ok=True)
+        self.image.unlink(missing_ok=True)
+
+    def _copy(self, source: Path, target: Path) -> None:
+        self._clear(target)
+        run("cp", "-aT", source, target)
+        run("sync", "-f", target)
+
+    def _clear(self, folder: Path) -> None:
+        if folder.exists():
+            shutil.rmtree(folder)
+
+    def _attach(self) -> None:
+        if not self.device():
+            self.point.mkdir(exist_ok=True)
+            # If the image still has a device, `mount` takes that one: so it is never mounted twice.
+            run("mount", "-t", "ext4", "-o", OPTIONS, self.image, self.point)
+
+    def _exists(self) -> bool:
+        return bool(self.device()) or self.image.exists()
+
+    def _size(self) -> int | None:
+        return self.image.stat().st_size if self.image.exists() else None
+
+    def _is_ours(self, device: Path) -> bool:
+        with suppress(OSError):  # it is no loop device, or a free one
+            file = (device / "loop/backing_file").read_text().removesuffix("\n")
+            return file.removesuffix(" (deleted)") == str(self.image)
+        return False
+
+
+def run(*words: str | Path) -> str:
+    """Return a program's output. Raises OSError with its message."""
+    done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
+    if done.returncode:
+        raise OSError(done.stderr.strip()[:500] or f"{words[0]}: exit code {done.returncode}")
+    return done.stdout
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def sync(path: Path) -> None:
+    with opened(path) as descriptor:
+        os.fsync(descriptor)
+
+
+if __name__ == "__main__":
+    verb, data, *sizes = sys.argv[1:]
+    try:
+        with (disk := Disk(data)).lock():
+            getattr(disk, verb)(*map(int, sizes))
+    except OSError as error:
+        sys.exit(str(error))

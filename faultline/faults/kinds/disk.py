@@ -1,0 +1,128 @@
+"""power-cut and fill-disk: faults of a whole host, which needs a disk of its own for them."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from dataclasses import replace
+from random import Random
+from typing import cast
+
+from faultline.faults import remote
+from faultline.faults.actions import LastingInjection, end
+from faultline.faults.answers import Begun, Ended, Hit, PowerCut
+from faultline.faults.host.engine import FaultRequest
+from faultline.faults.kind import HOST, FaultCommands, Kind
+from faultline.faults.options import Request
+from faultline.faults.targets import Target
+from provision.connect.contract import Connector
+from provision.exit_codes import UsageError
+from provision.host.disk import refusal
+from provision.host.layout import program_names
+from provision.inventory.model import Inventory
+from provision.result import Result
+
+#: Time limit of a cut, which copies all of a disk's data, seconds.
+CUT_SECONDS = 600.0
+#: The number of files that a line names.
+SHOWN = 3
+
+
+def _some_hosts(rng: Random, inventory: Inventory) -> str:
+    names = [host.name for host in inventory.hosts]
+    return f"--host {','.join(sorted(rng.sample(names, rng.randint(1, len(names)))))}"
+
+
+FILL_DISK = Kind(
+    "fill-disk", "slows", HOST, "fill-disk --off", lasts=True, refusal=refusal,
+    drawn_as="fill-disk", draw=_some_hosts,
+)  # fmt: skip
+POWER_CUT = replace(
+    FILL_DISK, name="power-cut", effect="stops", ends="power-on", loses_data=True,
+    drawn_as="power-cut",
+)  # fmt: skip
+
+
+class _OnHosts(LastingInjection):
+    """One fault on several hosts. As with partitions, its ID is its target, so faults add up."""
+
+    def __init__(self, request: Request, kind: Kind) -> None:
+        super().__init__(request, kind)
+        self.id = kind.id(secrets.token_hex(3))
+
+    def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
+        check = f"mountpoint -q {target.folder}/disk || {{ echo '{NO_DISK}' >&2; exit 1; }}"
+        order = super().order(target, commands, seconds)
+        return replace(order, id=self.id, target=self.id, before=check)
+
+
+NO_DISK = "it has no disk of its own that is mounted: fab provision"
+
+
+def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
+    if off:
+        if request.for_ is not None or request.random:
+            raise UsageError("--off ends the fault: allowed with --host only")
+        return end(request, FILL_DISK)
+
+    def filler(target: Target, verb: str) -> str:
+        return target.tool("faults.host.filler", verb, target.folder)
+
+    with _OnHosts(request, FILL_DISK) as fault:
+        fault.begin(
+            {
+                target: FaultCommands(
+                    "out of disk space", filler(target, "fill"), heal=filler(target, "remove")
+                )
+                for target in fault.targets
+            }
+        )
+        return fault.finish()
+
+
+def power_cut(request: Request) -> Result[PowerCut]:
+    """Stop all hosts before the first dies, so that none acts on the death of another."""
+    with _OnHosts(request, POWER_CUT) as fault:
+        answer = cast("PowerCut", fault.answer)
+        answer["killed"], answer["shortened"] = [], {}
+        commands = {target: _commands(target) for target in fault.targets}
+        if lasts := request.for_ is not None:
+            fault.begin(commands)
+        elif request.dry_run:
+            fault.say(f"{', '.join(t.label for t in commands)}: would lose power, and start again")
+        else:
+            orders = {one: fault.order(one, commands[one], fault.seconds) for one in commands}
+            fault.begun = fault.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
+        cuts = fault.each(_cut, fault.begun)
+        for target, (killed, shortened) in cuts.items():
+            name = target.host.name
+            answer["killed"] += [Hit(host=name, target=n, pid=pid) for n, pid in killed.items()]
+            answer["shortened"][name] = shortened
+            fault.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {_losses(shortened)}")
+        over = [target for target in fault.begun if not lasts or target not in cuts]
+        for target in fault.each(lambda to, t: remote.end(to, t.folder, [fault.id]), over):
+            fault.say(f"{target.label}: has power again, and its programs start")
+            del fault.begun[target]
+        return cast("Result[PowerCut]", fault.finish())
+
+
+def _power(target: Target, verb: str, *words: str) -> str:
+    return target.tool("faults.host.power", verb, target.folder, *words)
+
+
+def _commands(target: Target) -> FaultCommands:
+    on = _power(target, "on", *program_names(target.inventory, target.host))
+    return FaultCommands("without power", _power(target, "freeze"), heal=on)
+
+
+def _cut(connector: Connector, target: Target) -> tuple[dict[str, int], dict[str, int]]:
+    killed, shortened = json.loads(connector.run(_power(target, "cut"), timeout=CUT_SECONDS).stdout)
+    return killed, shortened
+
+
+def _losses(shortened: dict[str, int]) -> str:
+    if not shortened:
+        return "unsynced writes are gone, but no file has become shorter"
+    paths = sorted(shortened, key=lambda path: -shortened[path])
+    named = ", ".join(f"{shortened[path]:,} bytes of {path!r}" for path in paths[:SHOWN])
+    return f"lost {named}" + f", and the ends of {len(paths) - SHOWN} more" * (len(paths) > SHOWN)

@@ -1,0 +1,69 @@
+"""The steps that give a host its own disk, `[cluster] disk`, or take it away.
+
+faultline/faults/host/disk.py carries them out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from provision.build.cache import PACKAGES
+from provision.host import server_commands
+from provision.host.actions import Action, Command, PreconditionError
+from provision.host.facts import Facts
+from provision.host.supervisord.supervision import RELOAD, terminate
+from provision.inventory.model import Host, Inventory
+from provision.output import sudo_command
+
+MOVE_SECONDS = 3600
+
+
+def refusal(inventory: Inventory) -> str:
+    """Return why a cluster's hosts have no disks of their own, with the remedy; "" if they have."""
+    if not inventory.cluster.disk:
+        return (
+            'it needs root, and a disk of its own for each host: write disk = "2GiB" under'
+            f" [cluster] in {inventory.path}, and run fab provision"
+        )
+    if inventory.redis_user == "root":
+        return (
+            f"[cluster] disk in {inventory.path} needs this machine's root, who alone may mount:"
+            f" leave the key out, or type: {sudo_command()}"
+        )
+    return ""
+
+
+def command(reason: str, inventory: Inventory, host: Host, verb: str, *sizes: int) -> Command:
+    words = " ".join([verb, inventory.folder(host), *map(str, sizes)])
+    source = (PACKAGES / "faultline/faults/host/disk.py").read_text(encoding="utf-8")
+    line = f"{server_commands.python(inventory)} -I - {words}"
+    return Command(reason, line, stdin=source, timeout=MOVE_SECONDS)
+
+
+def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
+    """Mount an image that is there, before any step looks for the host's data."""
+    if inventory.cluster.disk and "loop" not in facts.disk:
+        raise PreconditionError(
+            "[cluster] disk needs loop devices, and there is no /dev/loop-control: try `modprobe"
+            " loop`, start a container with --privileged, or leave the key out"
+        )
+    if "image" in facts.disk and not {"mounted", "linked"} <= facts.disk:
+        # Programs that could not start without it wait ever longer between their tries.
+        notify = (RELOAD,) if facts.programs else ()
+        yield replace(command("mount its disk", inventory, host, "mount"), notify=notify)
+
+
+def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
+    """Move the host's data to a disk of the inventory's size, or off it. Programs end for that."""
+    size, folder = inventory.cluster.disk, inventory.folder(host)
+    if {"linked", str(size)} <= facts.disk if size else "image" not in facts.disk:
+        return
+    if size:
+        yield command(f"make a disk of {size >> 20:,} MiB", inventory, host, "make", size)
+    if f"{folder}/run" in facts.paths:
+        users = [inventory.worker_user, inventory.redis_user]
+        end = terminate(server_commands.python(inventory), folder, users)
+        yield replace(end, command=f"{save_redis} </dev/null && {end.command}")
+    place = "its disk" if size else "the machine's disk"
+    yield command(f"move its data to {place}", inventory, host, "move", size)
