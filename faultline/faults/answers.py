@@ -78,6 +78,7 @@ class Partitioned(Begun):
     cuts: list[tuple[str, str]]
     links: list[tuple[str, str]]
     firewall: bool
+    round_trip_ms: NotRequired[dict[str, dict[str, float | None]]]
     reachability: NotRequired[dict[str, dict[str, bool]]]
 
 

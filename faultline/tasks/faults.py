@@ -114,7 +114,7 @@ class Shape(TypedDict, total=False):
     seed: Seed
     loss: Annotated[Percent, "packet loss in percent, instead of a full cut"]
     rate: Annotated[Text, "bandwidth limit, instead of a cut: 1mbit"]
-    delay: Annotated[Duration, "packet delay, instead of a cut: 50ms (kernels with netem)"]
+    delay: Annotated[Duration, "packet delay in each direction, instead of a cut: 50ms"]
     jitter: Annotated[Duration, "random variation of --delay: 10ms"]
     port: Annotated[Ports, "only packets from or to these TCP and UDP ports: 7000 or 7000,7001"]
 

@@ -15,7 +15,7 @@ P = ParamSpec("P")
 #: The keys of all answers that a `Fault` can be (faults/answers.py).
 Key = Literal[
     "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
-    "id", "seconds", "cuts", "links", "firewall", "reachability",
+    "id", "seconds", "cuts", "links", "firewall", "reachability", "round_trip_ms",
 ]  # fmt: skip
 #: The faults on processes that open blocks hold, by ID: their inventory, kind, host and target.
 _held: dict[str, tuple[object, ...]] = {}

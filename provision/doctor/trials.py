@@ -13,6 +13,14 @@ from provision.inventory.model import Inventory
 
 MODULE = "load the kernel module; in a container, docs/hosts.md has the flags that allow it"
 OTHERS = "; the others work without"
+HTB = (
+    "unshare -n sh -c 'tc qdisc add dev lo root handle 1: htb"
+    " && tc class add dev lo parent 1: classid 1:1 htb rate 1mbit burst 16kb'"
+)
+#: The two ways to delay packets.
+NETEM = f"{HTB} && unshare -n tc qdisc add dev lo root netem delay 1ms"
+NFQUEUE = "unshare -n iptables -w -t mangle -A INPUT -j NFQUEUE --queue-bypass"
+DELAY_REMEDY = "as root of the machine try `modprobe sch_netem` or `modprobe xt_NFQUEUE`"
 
 
 @dataclass(frozen=True)
@@ -44,18 +52,12 @@ PARTITIONS = (
         False,
         f"partition --links will be refused{OTHERS}",
     ),
+    CapabilityCheck("htb", HTB, False, f"partition --rate will be refused{OTHERS}"),
     CapabilityCheck(
-        "htb",
-        "unshare -n sh -c 'tc qdisc add dev lo root handle 1: htb"
-        " && tc class add dev lo parent 1: classid 1:1 htb rate 1mbit burst 16kb'",
+        "netem or NFQUEUE",
+        f"{NETEM} || {NFQUEUE}",
         False,
-        f"partition --rate, --delay and --jitter will be refused{OTHERS}",
-    ),
-    CapabilityCheck(
-        "netem",
-        "unshare -n tc qdisc add dev lo root netem delay 1ms",
-        False,
-        f"try `modprobe sch_netem`; partition --delay and --jitter will be refused{OTHERS}",
+        f"{DELAY_REMEDY}; partition --delay and --jitter will be refused{OTHERS}",
     ),
 )
 CGROUPS = CapabilityCheck(

@@ -121,6 +121,7 @@ def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
         " fab exec --host h1 'ip address'"
     )
     assert "198.18.0.1/24" in printed
+    assert "round trip" in student.types(".venv/bin/fab partition --delay 50ms --for 10m")
     # If they are destroyed. Expect neither a process nor a file of theirs
     student.types(".venv/bin/fab destroy --yes")
     poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)

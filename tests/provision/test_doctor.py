@@ -84,7 +84,8 @@ def test_doctor_over_ssh_examines_the_hosts(over_ssh: TestCluster) -> None:
         other.parent.rmdir()
     subjects = {f["subject"] for f in findings}
     for host in ("h1", "h2"):
-        needed = ("ssh", "python", "redis-server", "disk", "iptables", "cgroups", "htb", "netem")
+        needed = ("ssh", "python", "redis-server", "disk", "iptables", "cgroups", "htb")
+        assert f"{host} netem or NFQUEUE" in subjects
         assert {f"{host} {subject}" for subject in needed} <= subjects
     assert any(f["subject"] == "h1 leftover" and str(other) in f["text"] for f in findings)
     original = over_ssh.path.read_text()

@@ -13,7 +13,7 @@ from faultline.faults.actions import entry
 from faultline.faults.answers import Partitioned
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.kind import LINKS, Kind, aside
-from faultline.faults.network import reachability, stalls
+from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
 from faultline.faults.network.partition import PartitionSpec, affected_hosts, commands
 from faultline.faults.network.topology import connected, pairs
@@ -54,14 +54,6 @@ def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Re
         abilities(inventory).has_firewall,
     )
     name = PARTITION.id(tag)
-    # The target is the fault itself, so another partition adds to it and replaces nothing.
-    orders = {
-        host: FaultRequest(
-            name, PARTITION.name, name, seconds=seconds,
-            **commands(inventory, host, spec, name, tag)._asdict(),
-        )
-        for host in affected_hosts(inventory, spec)
-    }  # fmt: skip
     answer = Partitioned(
         id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
         faults=[], firewall=firewall,
@@ -72,15 +64,26 @@ def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Re
     report.say(f"{command}: {'would be ' * dry_run}{name}, for {seconds:g} s")
     if not firewall:
         report.say(stalls.NOTE)
-    if dry_run:
-        for host, order in orders.items():
-            report.say(f"{host.name}: would be: {order.text}\n  would run:\n{order.apply}")
-            report.say(f"  and at the end:\n{order.heal}")
-        return report.result()
-    until = time.monotonic() + seconds
     with Hosts(inventory) as hosts:
-        if not _begin(hosts, orders, report):
+        if spec.delay:
+            spec = delay.for_kernels(hosts, spec, report)
+        # The target is the fault itself, so another partition adds to it and replaces nothing.
+        orders = {
+            host: FaultRequest(
+                name, PARTITION.name, name, seconds=seconds,
+                **commands(inventory, host, spec, name, tag, seconds)._asdict(),
+            )
+            for host in affected_hosts(inventory, spec)
+        }  # fmt: skip
+        for host, order in orders.items() if dry_run else ():
+            script = f"{order.before}\n{order.apply}".removeprefix(":\n")
+            report.say(f"{host.name}: would be: {order.text}\n  would run:\n{script}")
+            report.say(f"  and at the end:\n{order.heal}")
+        until = time.monotonic() + seconds
+        if dry_run or report.errors or not _begin(hosts, orders, report):
             return report.result()
+        if spec.delay and not unmeasured:
+            delay.measure(hosts, spec, report, until)
         if spec.dead and not unmeasured:
             _measure(hosts, spec, report, until)
         may_drift = spec.dead and len(inventory.replicas) > 1

@@ -104,10 +104,8 @@ def _spec(typed: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> Par
     if typed.rate is not None and not re.fullmatch(RATE, typed.rate):
         allowed = "1 to 999999 kbit, mbit or gbit: 500kbit"
         raise UsageError(f"--rate {typed.rate!r}: allowed is {allowed}")
-    delay, jitter = (
-        "" if given is None else units.describe_duration(DELAY.option(option, given))
-        for option, given in (("--delay", typed.delay), ("--jitter", typed.jitter))
-    )
+    delay = DELAY.optional("--delay", typed.delay, 0.0)
+    jitter = DELAY.optional("--jitter", typed.jitter, 0.0)
     loss = LOSS.optional("--loss", typed.loss, None)
     ports = tuple(sorted({PORT.option("--port", port) for port in listed(typed.port)}))
     return PartitionSpec(cuts, links, loss, typed.rate or "", delay, jitter, ports)

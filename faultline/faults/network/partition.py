@@ -1,23 +1,27 @@
 """partition: drops or delays packets between hosts.
 
 Cuts drop packets where they arrive, so that the sender gets no error, as with a broken cable.
-Delays and rates apply where packets leave. A link between workers and a Redis is cut on the host of
-the workers, for their user only. On hosts reached by SSH its port is exempt, both ways.
+Rates and netem's delays apply where packets leave. NFQUEUE delays them where they arrive: packets
+that it holds on their way out would count against the sender's socket, and throttle TCP. A link
+between workers and a Redis is cut on the host of the workers, for their user only. On hosts reached
+by SSH its port is exempt, both ways.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 
 from faultline.faults.kind import FaultCommands
 from faultline.faults.network import stalls
-from faultline.faults.network.rules import Queue, Rule, put, remove
+from faultline.faults.network.rules import Queue, Rule, end_delay, put, refuse_second_delay, remove
 from faultline.faults.network.topology import Cuts
 from provision.connect.factory import abilities
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
+from provision.inventory.units import describe_duration
 
 #: Queue handles are this plus 12 bits of the fault's tag: the kernel uses 0, 1 and 8000 (hex) on.
 HANDLE = 0xE000
@@ -31,25 +35,27 @@ class PartitionSpec:
 
     `cuts` are pairs (sender, receiver) of hosts, and affect all their packets. `links` are pairs
     (host of the workers, host of the Redis), which may be the same host. With `ports` cuts affect
-    only packets from or to these. `loss` is in percent, or None; `rate`, `delay` and `jitter` have
-    tc's syntax, or are empty. Without any of these four all packets are lost.
+    only packets from or to these. `loss` is in percent, or None; `rate` has tc's syntax, or is
+    empty; `delay` and `jitter` are in seconds. Without any of these four all packets are lost.
     """
 
     cuts: Cuts
     links: Cuts = frozenset()
     loss: float | None = None
     rate: str = ""
-    delay: str = ""
-    jitter: str = ""
+    delay: float = 0.0
+    jitter: float = 0.0
     ports: tuple[int, ...] = ()
+    by_nfqueue: bool = False
 
     @property
     def dead(self) -> bool:
-        return self.loss is None and not self.shaped
+        return self.loss is None and not (self.rate or self.delay)
 
     @property
     def shaped(self) -> bool:
-        return bool(self.rate or self.delay)
+        """True if senders need a queue of tc."""
+        return bool(self.rate or (self.delay and not self.by_nfqueue))
 
 
 def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
@@ -57,13 +63,13 @@ def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     names = {host for host, _ in spec.links}
     if spec.shaped or not abilities(inventory).has_firewall:
         names |= {sender for sender, _ in spec.cuts}
-    if spec.dead or spec.loss is not None:
+    if spec.dead or spec.loss is not None or spec.by_nfqueue:
         names |= {receiver for _, receiver in spec.cuts}
     return _hosts(inventory, names)
 
 
 def commands(
-    inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str
+    inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
 ) -> FaultCommands:
     """Return the commands for one of the affected hosts. `tag` has 6 hexadecimal digits."""
     if not abilities(inventory).has_firewall:
@@ -92,7 +98,8 @@ def commands(
             texts.append(_text(spec, f"packets of workers to Redis of {_names(replicas)}"))
     if spec.shaped and receivers:
         handle = f"{HANDLE | int(tag[:3], 16):x}"
-        queue = Queue(handle, host.address, spec.rate, spec.delay, spec.jitter)
+        delay = 0.0 if spec.by_nfqueue else spec.delay
+        queue = Queue(handle, host.address, spec.rate, delay, spec.jitter)
         rules += _exempt(inventory, host, receivers, "mangle", "OUTPUT")
         classes = [f"{match} -j CLASSIFY --set-class {handle}:1" for match in matches]
         rules += [
@@ -101,14 +108,30 @@ def commands(
             for text in classes
         ]
         limits = [f"at most {spec.rate}"] if spec.rate else []
-        limits += [" ".join(filter(None, (spec.delay, spec.jitter)))] if spec.delay else []
+        limits += [_delayed(spec)] if delay else []
         texts.append(f"{packets} to {_names(receivers)}: {', '.join(limits)}")
     cluster = inventory.cluster.name
     ports = f"{PORTS} {' '.join(map(str, spec.ports))}\n" if spec.ports else ""
+    before, release = ":", ""
+    if spec.by_nfqueue and senders:
+        rules += _exempt(inventory, host, senders, "mangle", "INPUT")
+        # Without its process the queue lets all packets pass.
+        hold = "-j NFQUEUE --queue-num ${FAULT_BEFORE#* } --queue-bypass"
+        rules += [
+            Rule("mangle", "INPUT", f"-s {peer.address} {match} {hold}")
+            for peer in senders
+            for match in matches
+        ]
+        texts.append(f"{packets} from {_names(senders)}: {_delayed(spec)}")
+        words = [f"{inventory.folder(host)}/env/bin/python", "-I", "-m", "faults.host.delay", name]
+        start = shlex.join([*words, *map(str, (seconds, spec.delay, spec.jitter))])
+        checks = [refuse_second_delay(cluster, peer.name, peer.address) for peer in senders]
+        before, release = "\n".join([*checks, start]), f"{end_delay(name)}\n"
     return FaultCommands(
         text="; ".join(texts),
+        before=before,
         apply=put(cluster, name, rules, queue),
-        heal=ports + remove(cluster, name, rules, queue),
+        heal=ports + release + remove(cluster, name, rules, queue),
     )
 
 
@@ -165,6 +188,11 @@ def _lost(percent: float | None) -> str | None:
 
 def _text(spec: PartitionSpec, packets: str) -> str:
     return f"no {packets}" if spec.loss is None else f"{spec.loss:g} % of {packets} lost"
+
+
+def _delayed(spec: PartitionSpec) -> str:
+    jitter = f" with jitter of {describe_duration(spec.jitter)}" if spec.jitter else ""
+    return f"delayed by {describe_duration(spec.delay)}{jitter}"
 
 
 def _hosts(inventory: Inventory, names: Iterable[str]) -> list[Host]:

@@ -108,16 +108,22 @@ def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
 
 
 def matrix_lines(rows: dict[str, Row]) -> list[str]:
-    """Format the matrix as lines of text: from the host of a row to that of a column.
+    """Format the matrix as lines of text."""
+    return table_lines(
+        {a: {b: "no" if reason else "yes" for b, reason in row.items()} for a, row in rows.items()}
+    )
+
+
+def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
+    """Format cells as lines of text: from the host of a row to that of a column.
 
     A host without a row did not answer, so that nothing is known from there.
     """
-    names = list(dict.fromkeys(name for reasons in rows.values() for name in reasons))
-    width = max(map(len, [*names, *rows, "from"])) + 2
+    names = list(dict.fromkeys(name for row in rows.values() for name in row))
     lines = [["from", *names]]
     for a in dict.fromkeys([*(name.partition(":")[0] for name in names), *rows]):
-        row = {b: "no" if reason else "yes" for b, reason in rows.get(a, {}).items()}
-        lines.append([a, *(row.get(b, "?") for b in names)])
+        lines.append([a, *(rows.get(a, {}).get(b, "?") for b in names)])
+    width = max(len(word) for line in lines for word in line) + 2
     return ["".join(word.ljust(width) for word in line).rstrip() for line in lines]
 
 

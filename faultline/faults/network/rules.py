@@ -10,10 +10,15 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass
 
+from faultline.faults.host.delay import LIMIT
+
 
 @dataclass(frozen=True)
 class Rule:
-    """One iptables rule. `hook` is INPUT or OUTPUT; `text` is what follows the chain's name."""
+    """One iptables rule. `hook` is INPUT or OUTPUT; `text` is what follows the chain's name.
+
+    The shell expands variables in it.
+    """
 
     table: str
     hook: str
@@ -24,18 +29,20 @@ class Rule:
 class Queue:
     """Packets classified as `HANDLE:1` leave at most at `rate`, each `delay` later.
 
-    `address` is the host's own: the queue goes on the device that has it. An empty rate or delay
-    means none.
+    `address` is the host's own: the queue goes on the device that has it. An empty rate means
+    none. `delay` and `jitter` are in seconds.
     """
 
     handle: str
     address: str
     rate: str
-    delay: str
-    jitter: str
+    delay: float
+    jitter: float
 
 
 UNLIMITED = "100gbit"
+#: A removed netem drops the packets that it holds, so healing waits for them: at most so long.
+DRAIN_SECONDS = 1.0
 
 
 def chain(cluster: str, hook: str) -> str:
@@ -64,7 +71,7 @@ def put(cluster: str, fault: str, rules: list[Rule], queue: Queue | None) -> str
                 for there, add in missing.items()
             ]
         added = [f"-A {_full(cluster, fault, rule)}" for rule in rules if rule.table == table]
-        lines += ["cat <<'END'", *added, "COMMIT", "END", "} | iptables-restore -w --noflush"]
+        lines += ["cat <<END", *added, "COMMIT", "END", "} | iptables-restore -w --noflush"]
     return "\n".join(lines)
 
 
@@ -88,6 +95,26 @@ def remove(cluster: str, fault: str, rules: list[Rule], queue: Queue | None) -> 
     if queue:
         lines += _remove_queue(queue)
     return "\n".join([*lines, "exit 0"])
+
+
+def refuse_second_delay(cluster: str, sender: str, address: str) -> str:
+    """Return a command that fails if packets from an address go to an NFQUEUE already.
+
+    A packet that leaves one skips the other rules of its table, so delays would not add up.
+    """
+    return (
+        f"if iptables -w -t mangle -S {chain(cluster, 'INPUT')} 2>/dev/null |"
+        f" grep -q -e '-s {address}/.* -j NFQUEUE'; then echo 'packets from {sender} are delayed"
+        " already: only one --delay at a time per link: fab heal' >&2; exit 1; fi"
+    )
+
+
+def end_delay(fault: str) -> str:
+    """Return a command that ends the process of host/delay.py, and waits until it is gone."""
+    return (
+        f'pid=${{FAULT_BEFORE% *}}; while grep -qszx -e {fault} "/proc/$pid/cmdline"; do'
+        " kill $pid; kill -CONT $pid; sleep 0.01; done 2>/dev/null"
+    )
 
 
 def _hooks(rules: list[Rule]) -> list[tuple[str, str]]:
@@ -119,32 +146,24 @@ def _add_queue(queue: Queue) -> list[str]:
         "if tc qdisc show dev $device root | grep -qv ' 0: '; then"
         ' echo "$device has a queue already: only one --rate or --delay at a time per host:'
         ' fab heal" >&2; exit 1; fi',
-        *_require_netem(queue),
         f"tc qdisc add dev $device root handle {handle}: htb"
-        " || { echo 'this kernel has no htb (module sch_htb), which --rate and --delay need:"
+        " || { echo 'this kernel has no htb (module sch_htb), which --rate needs:"
         " --loss works without' >&2; exit 1; }",
         f"tc class add dev $device parent {handle}: classid {handle}:1 htb rate {rate} burst 16kb",
     ]
     if queue.delay:
+        times = f"{queue.delay * 1e6:.0f}us {queue.jitter * 1e6:.0f}us"
         lines.append(
-            f"tc qdisc add dev $device parent {handle}:1 netem delay {queue.delay} {queue.jitter}"
-            " limit 10000"
+            f"tc qdisc add dev $device parent {handle}:1 netem delay {times} limit {LIMIT}"
         )
     return lines
 
 
-def _require_netem(queue: Queue) -> list[str]:
-    """Return a command that tries it elsewhere, before anything changes."""
-    return [
-        "unshare --net tc qdisc add dev lo root netem delay 1ms 2>/dev/null"
-        " || { echo 'this kernel has no netem, which --delay needs: as root of the machine try"
-        " `modprobe sch_netem`; --loss and --rate work without' >&2; exit 1; }"
-    ] * bool(queue.delay)
-
-
 def _remove_queue(queue: Queue) -> list[str]:
     """Remove the queue by its exact handle. The device may be gone, and the queue with it."""
+    waits = min(queue.delay + queue.jitter, DRAIN_SECONDS) if queue.delay else 0
     return [
+        *[f"sleep {waits:g}"] * bool(waits),
         f"{_device(queue)} || exit 0",
         f"if tc qdisc show dev $device | grep -q ' htb {queue.handle}: root'; then"
         f" tc qdisc del dev $device root handle {queue.handle}: || exit 1; fi",

@@ -7,7 +7,6 @@ import signal
 import socket
 import subprocess
 import time
-from datetime import timedelta
 from itertools import product
 
 import pytest
@@ -152,22 +151,6 @@ def _seconds_for(cluster: TestCluster, a: str, b: str, size: int) -> float:
 def _least_seconds_for(cluster: TestCluster, a: str, b: str, size: int) -> float:
     """The best of some tries: a busy machine may hold up any one of them."""
     return min(_seconds_for(cluster, a, b, size) for _ in range(5))
-
-
-def test_delay_works_or_is_refused_whole(cluster: TestCluster) -> None:
-    """Expect the delay on a kernel with netem; elsewhere exit 1, the reason, and nothing begun."""
-    try:
-        partition(cluster, one_way="h1:h2", delay=timedelta(milliseconds=100), jitter="1ms")
-    except faultline.Error as error:
-        answer = error.answer
-    else:
-        assert _seconds_for(cluster, "h1", "h2", 1) > 0.08
-        assert _least_seconds_for(cluster, "h1", "h3", 1) < 0.08
-        heal(cluster)
-        return
-    assert "no netem" in answer["errors"][0]["error"]
-    assert answer["faults"] == []
-    assert not records(cluster)
 
 
 def test_foreign_rules_stay(cluster: TestCluster) -> None:

@@ -144,6 +144,11 @@ def test_a_partition_spares_ssh(provisioned: TestCluster) -> None:
     assert not records(provisioned)
     left = provisioned.connector("h1").run("iptables -w -S; iptables -w -t mangle -S").stdout
     assert "FL-" not in left
+    # If packets are delayed, expect those of SSH to pass.
+    partition(provisioned, isolate="h2", delay=30, unmeasured=True)
+    assert "no answer" in reached(provisioned, "h1", "198.18.0.2:6379")
+    assert reached(provisioned, "h1", "198.18.0.2:22") == ""
+    assert heal(provisioned)["reachable"]
 
 
 def reached(cluster: TestCluster, host: str, target: str) -> str:

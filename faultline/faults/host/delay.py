@@ -1,0 +1,128 @@
+"""Delay the packets of an NFQUEUE: `python -m faults.host.delay ID SECONDS DELAY JITTER`.
+
+It binds a queue that no other program has, prints `PID QUEUE`, and goes on as a daemon. The packets
+stay in the kernel: only their numbers come here, over netlink (linux/netfilter/nfnetlink_queue.h).
+As in netem, each waits for a time of its own, uniform within DELAY +- JITTER seconds. After
+SECONDS, or at SIGTERM, it lets all packets go and ends. Healing knows it by its argument ID.
+"""
+
+from __future__ import annotations
+
+import heapq
+import os
+import random
+import select
+import signal
+import socket
+import struct
+import sys
+from contextlib import suppress
+
+from . import clock
+
+#: The most packets that wait on a host. Further ones pass at once; netem drops them.
+LIMIT = 100_000
+#: Queue numbers, far from the low ones that people write into their rules.
+NUMBERS = range(1 << 15, 1 << 16)
+#: The most packets that are read, or let go, before the other has its turn.
+BATCH = 64
+BUFFER_BYTES = 32 << 20
+LONGEST_SLEEP_SECONDS = 1.0  # select does not count a suspension of the machine
+
+NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
+PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # types of messages
+REQUEST, ACK = 1, 4  # their flags
+COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5  # attributes of CONFIG
+VERDICT_HEADER = 2  # the attribute of VERDICT
+BIND, COPY_META, ACCEPT = b"\1\0\0\0", b"\0\0\0\0\1", b"\0\0\0\1"
+FAIL_OPEN, GSO = 1, 4  # a full queue drops nothing; large packets stay whole
+
+
+class PacketQueue:
+    """A queue that this process has bound. Raises OSError."""
+
+    def __init__(self) -> None:
+        self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
+        self.socket.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)
+        for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
+            with suppress(PermissionError):  # only the machine's root may exceed net.core.rmem_max
+                self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
+        flags = (FAIL_OPEN | GSO).to_bytes(4)
+        settings = {COMMAND: BIND, PARAMETERS: COPY_META, MASK: flags, FLAGS: flags}
+        for self.number in random.sample(NUMBERS, 20):  # until one is free
+            self.socket.send(self._message(CONFIG, settings | {MAX_LENGTH: LIMIT.to_bytes(4)}, ACK))
+            if not (error := -struct.unpack_from("i", self.socket.recv(4096), 16)[0]):
+                return
+        raise OSError(error, os.strerror(error))
+
+    def arrived(self) -> list[bytes]:
+        """Return the numbers of new packets, without waiting."""
+        packets: list[bytes] = []
+        with suppress(BlockingIOError):
+            while len(packets) < BATCH:
+                message = self.socket.recv(4096, socket.MSG_DONTWAIT)
+                if struct.unpack_from("H", message, 4)[0] == PACKET:
+                    packets.append(message[24:28])  # the start of its first attribute
+        return packets
+
+    def accept(self, packets: list[bytes]) -> None:
+        if packets:
+            verdicts = (self._message(VERDICT, {VERDICT_HEADER: ACCEPT + one}) for one in packets)
+            self.socket.send(b"".join(verdicts))
+
+    def close(self, held: list[bytes]) -> None:
+        """Let all packets go: the kernel drops those that a closed queue has."""
+        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))  # new ones pass now
+        for start in range(0, len(held), BATCH):
+            self.accept(held[start : start + BATCH])
+        while packets := self.arrived():
+            self.accept(packets)
+        self.socket.close()
+
+    def _message(self, kind: int, attributes: dict[int, bytes], flags: int = 0) -> bytes:
+        body = struct.pack("!xxH", self.number)
+        for name, value in attributes.items():
+            body += struct.pack("HH", 4 + len(value), name) + value + bytes(-len(value) % 4)
+        return struct.pack("IHH8x", 16 + len(body), kind, REQUEST | flags) + body
+
+
+def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: int) -> None:
+    """Delay packets `until` that time since boot, or until the descriptor `stop` is readable."""
+    held: list[tuple[float, bytes]] = []  # a heap, by the time at which each is due
+    while (now := clock.since_boot()) < until:
+        wait = min(held[0][0] if held else until, until, now + LONGEST_SLEEP_SECONDS) - now
+        if stop in select.select([queue.socket.fileno(), stop], [], [], max(0.0, wait))[0]:
+            break
+        packets, now = queue.arrived(), clock.since_boot()
+        for packet in packets:
+            due = now + delay + random.uniform(-jitter, jitter)  # noqa: S311 - not secret
+            heapq.heappush(held, (due, packet))
+        ready: list[bytes] = []
+        while held and held[0][0] <= now and len(ready) < BATCH:
+            ready.append(heapq.heappop(held)[1])
+        queue.accept(ready)
+    queue.close([packet for _, packet in sorted(held)])
+
+
+def main(seconds: float, delay: float, jitter: float) -> None:
+    try:
+        queue = PacketQueue()
+    except OSError as error:
+        sys.exit(f"no NFQUEUE for --delay: {error}: as root try `modprobe nfnetlink_queue`")
+    stop, signalled = os.pipe2(os.O_NONBLOCK)
+    signal.set_wakeup_fd(signalled)
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    if pid := os.fork():
+        print(pid, queue.number)
+        return
+    os.setsid()
+    null = os.open(os.devnull, os.O_RDWR)
+    for stream in range(3):
+        os.dup2(null, stream)
+    with suppress(PermissionError):
+        os.nice(-20)  # waiting for a core would add to the delay
+    hold(queue, clock.since_boot() + seconds, delay, jitter, stop)
+
+
+if __name__ == "__main__":
+    main(*map(float, sys.argv[2:]))

@@ -1,0 +1,79 @@
+"""--delay: choose between netem and NFQUEUE, and measure the round trips that result."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import time
+from dataclasses import replace
+from itertools import product
+
+from faultline.faults.answers import Partitioned
+from faultline.faults.network import reachability
+from faultline.faults.network.partition import PartitionSpec
+from faultline.faults.remote import ANSWER_SECONDS
+from faultline.faults.report import NoEffectError, Report
+from provision.connect.hosts import Hosts, divided
+from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
+from provision.inventory.model import Host
+
+#: The measurement waits so much longer than the delays take, and at most so long, seconds. A lost
+#: packet is sent again after 1 s, which must not count as a round trip.
+SPARE_SECONDS, LONGEST_SECONDS = 0.8, 10.0
+#: A round trip shorter than this part of its least delay shows that there is none.
+LEAST_PART = 0.9
+
+
+def for_kernels(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned]) -> PartitionSpec:
+    """Return the partition with netem if all senders have that, else with NFQUEUE.
+
+    Receivers that lack NFQUEUE then are errors. Silent hosts fail later, when the partition begins.
+    """
+
+    def lacking(trial: str, names: set[str]) -> list[str]:
+        def run(host: Host) -> int:
+            return hosts.connector(host).run(trial, check=False, timeout=ANSWER_SECONDS).exit_code
+
+        codes, _ = divided(hosts.each(run, map(hosts.inventory.host, sorted(names))))
+        return [name for name, code in codes.items() if code]
+
+    if not (senders := lacking(NETEM, {sender for sender, _ in spec.cuts})):
+        return spec
+    for name in lacking(NFQUEUE, {receiver for _, receiver in spec.cuts}):
+        reason = f"--delay needs NFQUEUE here, or netem on {', '.join(senders)}: {DELAY_REMEDY}"
+        report.fail(name, NoEffectError(f"{reason}; --loss and --rate work without"))
+    return replace(spec, by_nfqueue=True)
+
+
+def measure(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned], until: float) -> None:
+    """Measure the round trips between all hosts. One that is shorter than its delays is a failure.
+
+    After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.
+    """
+    inventory = hosts.inventory
+    seconds = min(2 * (spec.delay + spec.jitter) + SPARE_SECONDS, LONGEST_SECONDS)
+    ends = list(product(inventory.hosts, spec.ports or (inventory.redis.port,)))
+
+    def row(host: Host) -> dict[str, float | None]:
+        targets = {reachability.column(inventory, b.name, p): f"{b.address}:{p}" for b, p in ends}
+        words = [f"{inventory.folder(host)}/env/bin/python", "-I", "-m", "faults.host.round_trip"]
+        command = shlex.join([*words, f"{seconds:g}", *targets.values()])
+        times = json.loads(hosts.connector(host).run(command, timeout=ANSWER_SECONDS).stdout)
+        return {name: times[target] for name, target in targets.items()}
+
+    rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))
+    report.say("measured, round trip in ms:")
+    cells = {
+        a: {b: f">{1000 * seconds:.0f}" if ms is None else f"{ms:.1f}" for b, ms in times.items()}
+        for a, times in rows.items()
+    }
+    for line in reachability.table_lines(cells):
+        report.say(f"  {line}")
+    if time.monotonic() >= until:
+        report.say("effect unknown: the deadline came during the measurement")
+        return
+    for a, (b, port) in product(rows, ends):
+        name = reachability.column(inventory, b.name, port)
+        least = 1000 * (spec.delay - spec.jitter) * len({(a, b.name), (b.name, a)} & spec.cuts)
+        if (ms := rows[a][name]) is not None and ms < LEAST_PART * least:
+            report.fail(a, NoEffectError(f"reaches {name} in {ms:g} ms: the delay has no effect"))
