@@ -5,6 +5,7 @@ All of these are the commands that people type.
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 import sys
 import time
@@ -19,7 +20,8 @@ from faultline.experiments.bed import BEGIN_SECONDS, POLL_SECONDS, SLOW, Bed
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.theory import Expectations
-from provision.build.cache import DATA
+from provision.build.cache import DATA, PACKAGES
+from provision.connect.hosts import Hosts
 from provision.exit_codes import CommandError
 from provision.named_inventory import open_inventory
 
@@ -216,6 +218,17 @@ class LabCluster(Bed):
         if self._printed.setdefault(pattern, printed) != printed:
             self.wrong.append(f"{name} prints other counts than the first program")
         return seconds
+
+    def commit_ms(self, name: str) -> float:
+        """Return the median time of a worker's commit on a host, ms."""
+        inventory = open_inventory(str(self.inventory))
+        host = inventory.host(name)
+        folder = inventory.folder(host)
+        source = (PACKAGES / "faultline/experiments/commit_timer.py").read_text()
+        words = [f"{folder}/env/bin/python", "-I", "-c", source, f"{folder}/etc/wc.json"]
+        with Hosts(inventory) as hosts:
+            command, user = shlex.join([*words, self.new_name()]), inventory.worker_user
+            return float(hosts.connector(host).run(command, user=user, timeout=60).stdout)
 
     def verify(self, name: str) -> None:
         """Compare every count with a serial one, and note in ``wrong`` if some differ."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
@@ -12,7 +13,7 @@ from faultline.experiments.bed import HOSTS
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
-from faultline.experiments.theory import LOWER, ratio
+from faultline.experiments.theory import LOWER, figure, ratio
 from wc.counts import delta
 from wc.crdt.model import Dot, PNCounter
 from wc.transfer.records import Dots, read
@@ -65,6 +66,41 @@ def replicas(lab: LabCluster) -> Arms:
         return lab.seconds(text)
 
     return {"one Redis": partial(count, "single"), "three replicas": partial(count, "crdt")}
+
+
+@experiment("Lab 5", "time of a commit, ms")
+def delays(lab: LabCluster) -> Arms:
+    """Does a commit take longer if the links between the hosts are slow?"""
+    # The mode, the worker's host, and the round trips of a commit. The first primary is on h1.
+    places = {
+        "crdt": ("crdt", "h2", 1),
+        "wait, on the primary's host": ("wait", "h1", 1),
+        "wait, on another host": ("wait", "h2", 2),
+    }
+    one_way = lab.choose((50,), (1, 10, 50))
+
+    def commit(mode: str, host: str, ms: float) -> float:
+        lab.cluster(redis={"replication": mode})
+        fault = f"partition --groups h1|h2|h3 --delay {ms:g}ms"
+        with lab.broken(fault, "heal") if ms else nullcontext():
+            return lab.commit_ms(host)
+
+    lab.explain(
+        "In crdt mode a worker writes to all replicas at once and waits for those that answer: one"
+        " round trip, twice the delay. In wait mode the primary waits one round trip for a replica,"
+        " and a worker on another host needs one more to the primary.",
+        lambda medians: {
+            f"{name}, {ms:g} ms": figure(
+                2 * trips * ms, 2 * trips * ms + medians[f"{name}, 0 ms"] + 1
+            )
+            for name, (*_, trips) in places.items()
+            for ms in one_way
+        },
+    )
+    return [
+        {f"{name}, {ms:g} ms": partial(commit, mode, host, ms) for ms in (0, *one_way)}
+        for name, (mode, host, _) in places.items()
+    ]
 
 
 @experiment("Lab 5", "splits counted again", yes="lower")

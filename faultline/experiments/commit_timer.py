@@ -1,0 +1,39 @@
+"""Time a worker's commits on a host: `python -c SOURCE CONFIG JOB`. Prints their median, ms.
+
+The job is a name that no driver knows, so nothing else reads or repairs it.
+"""
+
+import statistics
+import sys
+import time
+from pathlib import Path
+
+from wc.backends.api import Claim
+from wc.backends.replica_set import ReplicaSet
+from wc.core.config import load
+from wc.counts.delta import pack
+from wc.jobs.splits import FileSplit
+from wc.worker.commit_variants import Deltas
+from wc.worker.committer import Committer
+from wc.worker.crash_points import CrashPoints
+
+#: Commits one after the other, and the different words in each.
+COMMITS, WORDS = 15, 100
+
+
+def main(file: str, job: str) -> None:
+    config = load(Path(file))
+    replicas, crash = ReplicaSet(config, "worker"), CrashPoints(config.jobs / job)
+    committer = Committer(replicas, config.jobs, job, crash, lambda: False)
+    delta, seconds = pack({f"word{number}": 1 for number in range(WORDS)}), []
+    split = FileSplit(job, 0, 0, 0, 0, "none")
+    for seq in range(1, COMMITS + 1):
+        claim = Claim(replicas.all[0].name, config.host, "", seq, split, 1)
+        began = time.monotonic()
+        committer.commit(job, [claim], [delta], config.write_quorum, Deltas(crash))
+        seconds.append(time.monotonic() - began)
+    print(1000 * statistics.median(seconds))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
