@@ -38,6 +38,13 @@ def require_root() -> None:
         skip(reason)
 
 
+def require_disks() -> None:
+    """Skip unless hosts can have disks of their own here."""
+    require_root()
+    if not os.path.exists("/dev/loop-control"):
+        skip("needs loop devices")
+
+
 def hdrh() -> ModuleType:
     """Return the reference for percentiles. Without it the test, or its whole file, is skipped."""
     if not find_spec("hdrh"):

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.end_to_end.test_upgrade import tree_of
-from tests.machine import require_root
+from tests.machine import require_disks, require_root
 from tests.netns import CHECKOUT, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("etcd-server", "postgresql")]
@@ -32,6 +32,16 @@ def run_pytest(folder: Path) -> str:
     return done.stdout + done.stderr
 
 
+def run_example(example: str, folder: Path) -> str:
+    """Return what pytest prints in a copy of an example, whose cluster has a name of its own."""
+    shutil.copytree(CHECKOUT / "examples" / example, folder, dirs_exist_ok=True)
+    inventory = folder / f"{example}.toml"
+    inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
+    printed = run_pytest(folder)
+    assert "ended by itself" not in printed, printed
+    return printed
+
+
 @pytest.mark.parametrize(
     ("example", "said"),
     [
@@ -43,13 +53,19 @@ def run_pytest(folder: Path) -> str:
 )
 def test_an_example(example: str, said: str, tmp_path: Path) -> None:
     require_root()
-    shutil.copytree(CHECKOUT / "examples" / example, tmp_path, dirs_exist_ok=True)
-    inventory = tmp_path / f"{example}.toml"
-    inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
-    printed = run_pytest(tmp_path)
+    printed = run_example(example, tmp_path)
     assert said in printed, printed
-    assert "ended by itself" not in printed, printed
     assert list(tmp_path.glob("runs/test_*/timeline.png"))
+
+
+def test_only_a_power_cut_finds_a_missing_fsync(tmp_path: Path) -> None:
+    require_disks()
+    printed = run_example("fsync", tmp_path)
+    assert "FAILED test_fsync.py::test_power_cut_without_fsync" in printed, printed
+    assert "= 1 failed, 2 passed" in printed, printed
+    assert re.search(r"\ninvalid: s has lost .*\n.* s  h1  add s 'h1-\d+'\n", printed), printed
+    (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
+    assert "without power" in timeline.read_text()
 
 
 def test_the_released_examples(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:

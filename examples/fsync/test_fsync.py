@@ -1,0 +1,38 @@
+"""The second test fails: only a power cut shows that the store on h1 forgets fsync."""
+
+import time
+from urllib.request import urlopen
+
+
+def client(history, host):
+    url = f"http://{host.address}:7000/"
+    for value in history.values():
+        with history.add("s", value):
+            urlopen(url + value, b"", timeout=10)
+    with history.read_all("s") as read:
+        read.value = urlopen(url, timeout=10).read().split()
+
+
+def writes_during(fault, cluster, host):
+    with cluster.clients(client, hosts=host) as history:
+        for _ in range(2):  # the kernel may happen to write its cache just before one of them
+            time.sleep(0.5)
+            fault(host=host)
+            cluster.wait_ready()
+        time.sleep(0.5)
+    return history
+
+
+def test_kill_without_fsync(faultline_cluster):
+    history = writes_during(faultline_cluster.kill, faultline_cluster, "h1")
+    assert history.judge()
+
+
+def test_power_cut_without_fsync(faultline_cluster):
+    history = writes_during(faultline_cluster.power_cut, faultline_cluster, "h1")
+    assert history.judge()
+
+
+def test_power_cut_with_fsync(faultline_cluster):
+    history = writes_during(faultline_cluster.power_cut, faultline_cluster, "h2")
+    assert history.judge()
