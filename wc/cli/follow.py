@@ -54,6 +54,8 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
         if outcome:
             yield progress | {"phase": "done", "outcome": outcome}
             return
+        if full := folder.disk_trouble(config.host):
+            progress["troubles"] = progress.get("troubles", {}) | full
         yield progress
         for _ in range(round(POLL_SECONDS / END_SECONDS)):
             time.sleep(END_SECONDS)

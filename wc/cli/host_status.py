@@ -97,11 +97,13 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
     folder = JobFolder(config.jobs / spec.name)
     progress, written = folder.read_progress()
     outcome = folder.outcome()
+    if outcome and status.published == status.digest != outcome["state"]:
+        outcome = None  # Redis has returned to an earlier result, as before a retraction
     if outcome and "published" in outcome and outcome["state"] == status.published:
         extent = outcome["published"]  # as it was at the job's end
     else:
         extent = (found := store.extent()) and found._asdict()
-    stale = outcome or time.time() - written > FRESH_SECONDS
+    troubles = {} if time.time() - written > FRESH_SECONDS else progress.get("troubles", {})
     return {
         "name": spec.name,
         "created": spec.created,
@@ -138,5 +140,5 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
         | left_out.as_dead(folder.path, config.host)
         | (outcome or {}).get("mixed", {}),
         "outcome": outcome,
-        "troubles": {} if stale else progress.get("troubles", {}),
+        "troubles": {} if outcome else troubles | folder.disk_trouble(config.host),
     }

@@ -7,6 +7,7 @@ codes: 0 done, 1 the request was refused (the message says why), 2 wrong usage.
 from __future__ import annotations
 
 import argparse
+import errno
 import importlib
 import json
 import sys
@@ -145,5 +146,10 @@ def main(argv: list[str] | None = None) -> int:
             print(json.dumps(line), flush=True)
     except (config.ConfigError, *answers.REFUSALS) as error:
         print(error, file=sys.stderr)
+        return 1
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        print(f"{error.strerror}: make room on its disk, and repeat the command", file=sys.stderr)
         return 1
     return 0

@@ -73,6 +73,8 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
         if not (lost if name == "" else name in lost) or time.monotonic() > deadline:
             break
         time.sleep(POLL_SECONDS)
+    deleted = tombstones.read(cfg.jobs)  # Redis may have returned to a time before a deletion
+    jobs = [spec for spec in jobs if spec.name not in deleted]
     for spec in reversed(jobs):
         if name in ("", spec.name):
             return spec

@@ -23,7 +23,7 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> Words:
         view = View(spec.origins)
         view.refresh(store)
         words = view.tally.top(limit)
-    return with_state(words, spec, status)
+    return with_state(words, spec, status) | {"digest": status.digest}
 
 
 def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> Words:

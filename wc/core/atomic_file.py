@@ -48,6 +48,12 @@ def rename(source: Path, target: Path, *, durable: bool = True) -> None:
         sync_folder(target.parent)
 
 
+def make_folder(folder: Path) -> None:
+    """Create a folder, if it is missing, so that it survives a power cut. Raises OSError."""
+    folder.mkdir(parents=True, exist_ok=True)
+    sync_folder(folder.parent)
+
+
 def sync_folder(folder: Path) -> None:
     """Fsync a folder, so that the names in it survive a power cut. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

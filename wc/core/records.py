@@ -160,7 +160,8 @@ class RepairResult(TypedDict):
 
 class Words(TypedDict):
     """``words`` with their counts on the replica of ``host``. ``applied`` and ``total`` are numbers
-    of splits that are not retracted; total is None until all manifests are sealed."""
+    of splits that are not retracted; total is None until all manifests are sealed. ``digest``: the
+    replica's, from host to controller."""
 
     job: str
     complete: bool
@@ -168,5 +169,6 @@ class Words(TypedDict):
     total: int | None
     words: list[tuple[str, int]]
     host: NotRequired[str]
+    digest: NotRequired[str]
     tokenizer: NotRequired[str]
     repair: NotRequired[RepairResult]

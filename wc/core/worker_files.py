@@ -19,22 +19,24 @@ MAX_PATH_BYTES = 75
 
 
 def write(jobs: Path, worker: str, pid: int) -> None:
-    """Write the process id of ``worker``, such as worker-0. Not durable. Raises OSError."""
-    (jobs / FOLDER).mkdir(exist_ok=True)
-    atomic_file.write(jobs / FOLDER / worker, str(pid), durable=False)
+    """Write the process id of ``worker``, such as worker-0. Not durable."""
+    with suppress(OSError):  # a worker counts with a full disk, too
+        (jobs / FOLDER).mkdir(exist_ok=True)
+        atomic_file.write(jobs / FOLDER / worker, str(pid), durable=False)
 
 
 def take_temporary_folder(jobs: Path, worker: str) -> None:
     """Empty the worker's temporary folder, and point TMPDIR to it for this process and its tasks.
 
     So files that a killed worker left are removed at its next start. A folder whose path is longer
-    than MAX_PATH_BYTES is not used. Raises OSError.
+    than MAX_PATH_BYTES is not used, nor one that a full disk has no room for.
     """
     folder = jobs / FOLDER / f"{worker}.tmp"
     shutil.rmtree(folder, ignore_errors=True)
     if len(os.fsencode(folder)) <= MAX_PATH_BYTES:
-        folder.mkdir(parents=True, exist_ok=True)
-        os.environ["TMPDIR"] = str(folder)
+        with suppress(OSError):
+            folder.mkdir(parents=True, exist_ok=True)
+            os.environ["TMPDIR"] = str(folder)
 
 
 def live_workers(jobs: Path) -> dict[str, int]:

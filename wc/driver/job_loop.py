@@ -20,7 +20,7 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import pacing, repairs
+from wc.core import atomic_file, pacing, repairs
 from wc.core.config import Config
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -189,7 +189,11 @@ class JobRun:
         if written != self._manifest_written:
             if self._manifest_written:
                 self.outbox.close()
-            self.outbox = self._outbox(self.host, self.folder.manifest())
+            manifest = self.folder.manifest()
+            # The command that renamed it may not have synced the folder yet. A power cut would then
+            # take back numbers of splits that replicas know.
+            atomic_file.sync_folder(self.folder.path)
+            self.outbox = self._outbox(self.host, manifest)
             self._report.begin(self.outbox)
             self._losses = LostSplitCounter(
                 self.replicas, self.folder, self.host, self.outbox.manifest

@@ -2,7 +2,9 @@
 
 Every replica has each job's specification, and the manifests of all origins. If the driver's host
 is an origin of a job and has no folder for it, the driver makes the folder from these. It then runs
-the job like any other: it brings its replica up to date and publishes the counts.
+the job like any other: it brings its replica up to date and publishes the counts. If the
+folder is prepared, the job's start was interrupted after another origin's activation: the driver
+activates it.
 
 A host that joined the cluster after a job's start is no origin of it, so no job loop runs for it
 there. Repair gives its replica all dots, and the driver publishes their sum.
@@ -11,6 +13,7 @@ there. Repair gives its replica all dots, and the driver publishes their sum.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
@@ -41,6 +44,9 @@ def restore(replicas: ReplicaSet, config: Config) -> list[str]:
 
 
 def _make(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: str) -> bool:
+    with suppress(OSError, SpecError):  # this job is not prepared here
+        folder.activate(spec.created)
+        return True
     answers = replicas.ask_all(lambda replica: replica.job(spec.name).manifest_copy(host))
     copies = [copy for copy in answers.values() if copy is not None]
     if not copies:

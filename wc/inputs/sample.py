@@ -24,7 +24,7 @@ def write(folder: Path, files: int) -> None:
     try:
         from pydoc_data.topics import topics  # noqa: PLC0415 - half a megabyte
 
-        folder.mkdir(exist_ok=True)
+        atomic_file.make_folder(folder)
         with (folder / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             for number in range(files):

@@ -12,6 +12,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -27,6 +28,8 @@ from wc.jobs.spec import JobSpec, SpecError
 
 #: Wait files older than this are ignored; a waiting worker renews its file sooner.
 WAIT_SECONDS = 15.0
+#: A disk with fewer free bytes is full.
+FULL_BYTES = 64 << 10
 #: Prefix of the files in which workers write what they wait for.
 _WAIT = "wait."
 
@@ -114,12 +117,12 @@ class JobFolder:
                 f"job {spec.name}: a job of this name was deleted, and names are not used twice; "
                 "choose another --name"
             )
-        self.path.mkdir(parents=True, exist_ok=True)
+        atomic_file.make_folder(self.path)
         self.path.chmod(0o700)  # an input may be a signed link
-        atomic_file.sync_folder(self.path.parent)
         with self._locked():
             if self.spec() is not None:
                 raise SpecError(_started_by_another(spec.name))
+            self._pending.unlink(missing_ok=True)  # it belongs to the manifest that is replaced
             manifest_file.write(self.manifest_path, manifest)
             atomic_file.write(self.path / "peers.json", peers)
             atomic_file.write(self._active if activate else self._pending, spec.to_json())
@@ -187,7 +190,7 @@ class JobFolder:
 
     def allow_adoption(self, origin: str) -> None:
         """Let the driver adopt an origin of a job with manual repair, until the origin is back."""
-        (self.path / f"adopt.{origin}").touch()
+        atomic_file.write(self.path / f"adopt.{origin}", "")
 
     def adoption_allowed_at(self, origin: str) -> float:
         """Return the time of the last ``allow_adoption``, in seconds since the epoch; or 0.0."""
@@ -205,8 +208,14 @@ class JobFolder:
         path = self.path / "progress.json"
         try:
             return json.loads(path.read_text()), path.stat().st_mtime
-        except FileNotFoundError:
+        except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
             return {}, 0.0
+
+    def disk_trouble(self, host: str) -> dict[str, str]:
+        """Return {"HOST/driver": reason} if the disk is full, which the driver cannot record."""
+        jobs = self.path.parent
+        is_full = shutil.disk_usage(jobs).free < FULL_BYTES
+        return {f"{host}/driver": f"the disk of {jobs} is full"} if is_full else {}
 
     def write_wait(self, worker: str, reason: str) -> None:
         """Record why a worker of this host waits; "" if it does not wait. Not durable."""

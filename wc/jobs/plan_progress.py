@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from wc.core import atomic_file
@@ -21,14 +21,15 @@ WRITE_SECONDS, FRESH_SECONDS = 0.5, 10.0
 @contextmanager
 def writing(jobs: Path) -> Iterator[Callable[[int], None]]:
     """Yield a function that takes the number of files seen so far. Removes the progress file at the
-    end. Raises OSError."""
+    end."""
     written = time.monotonic()
 
     def write(files: int) -> None:
         nonlocal written
         if time.monotonic() - written >= WRITE_SECONDS:
             written = time.monotonic()
-            atomic_file.write(jobs / NAME, json.dumps({"files": files}), durable=False)
+            with suppress(OSError):  # planning goes on with a full disk
+                atomic_file.write(jobs / NAME, json.dumps({"files": files}), durable=False)
 
     try:
         yield write
@@ -42,5 +43,5 @@ def read(jobs: Path) -> int | None:
         if time.time() - (jobs / NAME).stat().st_mtime > FRESH_SECONDS:
             return None
         return int(json.loads((jobs / NAME).read_text())["files"])
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
         return None

@@ -11,7 +11,6 @@ compare their file with it. This exposes apps that are not deterministic.
 from __future__ import annotations
 
 import filecmp
-import json
 import secrets
 import shutil
 import time
@@ -25,7 +24,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from wc.core.atomic_file import replacing
+from wc.core import atomic_file, json_lines
 from wc.jobs.splits import Split
 from wc.mapreduce import runs
 from wc.mapreduce.app import FAILURES, App, load
@@ -75,6 +74,8 @@ class Job:
         """Create the job's folder. Raises OSError."""
         for name in ("output", "notes"):
             (self.folder / name).mkdir(parents=True)
+        for folder in (self.folder, self.folder.parent):
+            atomic_file.sync_folder(folder)
 
     def map(
         self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
@@ -140,16 +141,19 @@ class Job:
         began, scratch = time.monotonic(), self.folder / f"scratch-{secrets.token_hex(8)}"
         scratch.mkdir()
         try:
-            with replacing(scratch / name, durable=is_output) as file:
+            with atomic_file.replacing(scratch / name, durable=is_output) as file:
                 yield file, scratch
             same = True
             if path.exists() and not again:
                 same = filecmp.cmp(scratch / name, path, shallow=False)
-            else:
+                again = not (same or is_output or runs.is_whole(path, self.reduces))
+            if again or not path.exists():
                 (scratch / name).rename(path)
+            if is_output:
+                atomic_file.sync_folder(self.output)
             seconds = round(time.monotonic() - began, 3)
-            with (self.folder / "notes" / name).open("a") as notes:
-                notes.write(json.dumps({"seconds": seconds, "same": same, "again": again}) + "\n")
+            note = {"seconds": seconds, "same": same or again, "again": again}
+            json_lines.append(self.folder / "notes" / name, [note], durable=False)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
 
@@ -158,8 +162,9 @@ class Job:
         first run; ``again``: the run replaced a lost or damaged file."""
         with suppress(FileNotFoundError):
             return {
-                path.name: [json.loads(text) for text in path.read_text().splitlines()]
+                path.name: notes
                 for path in sorted((self.folder / "notes").iterdir())
+                if (notes := list(json_lines.read(path)))  # a power cut may leave none
             }
         return {}
 

@@ -80,6 +80,14 @@ def read(path: Path, part: int) -> Blocks:
         raise DamagedRun(path) from error
 
 
+def is_whole(path: Path, parts: int) -> bool:
+    """Return False if a file is lost or damaged."""
+    try:
+        return all(block for part in range(parts) for block in read(path, part))
+    except DamagedRun:
+        return False
+
+
 def _read(file: BinaryIO) -> bytes:
     size, checksum = HEAD.unpack(file.read(HEAD.size))
     content = file.read(size)

@@ -35,7 +35,8 @@ class Archive:
         if not self._path.parent.is_dir():
             raise FileNotFoundError(f"{self._path.parent}: the job's folder is not there")
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:
-            db.execute("PRAGMA synchronous = FULL")
+            # With FULL, a power cut may bring the journal back, which undoes the last transaction.
+            db.execute("PRAGMA synchronous = EXTRA")
             db.execute(f"PRAGMA page_size = {PAGE_BYTES}")
             db.execute(
                 "CREATE TABLE IF NOT EXISTS dots"
@@ -53,6 +54,8 @@ class Archive:
             return {}
         deltas: dict[int, bytes] = {}
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db:
+            if not db.execute("SELECT 1 FROM sqlite_master").fetchone():
+                return {}  # the first ``add`` met a power cut or a full disk
             for start in range(0, len(seqs), BATCH_ROWS):
                 batch = seqs[start : start + BATCH_ROWS]
                 marks = ",".join("?" * len(batch))

@@ -82,6 +82,8 @@ class Arrivals(FileSystemEventHandler):
             manifest.append(FileSplit(*row), due)
         for (seq,) in json_lines.read(self._job / RENAMED):
             manifest.retract_renamed(seq)
+        if manifest.total:  # a driver may have died before it flushed them
+            json_lines.append(self._job / NAME, [])
         self._has_record = manifest.total >= known
         if self._has_record:
             self._keep_watching(manifest)
@@ -168,7 +170,8 @@ class Arrivals(FileSystemEventHandler):
                 self._ready[path] = time.monotonic() + delay
 
     def take(self, manifest: StreamManifest) -> bool:
-        """Add new arrivals to the manifest. Returns True if there are any."""
+        """Add new arrivals to the manifest. Returns True if there are any. Raises OSError if they
+        cannot be recorded; a later call takes them."""
         if not self._has_record:
             return False
         self._keep_watching(manifest)
@@ -182,7 +185,20 @@ class Arrivals(FileSystemEventHandler):
             for path in paths:
                 del self._ready[path]
             earlier = {path: self._renamed.pop(path, "") for path in paths}
-        files = [file for path in paths if (file := self._inspect(path))]
+        try:
+            has_arrived = self._record(manifest, earlier)
+        except OSError:
+            with self._lock:
+                self._ready = dict.fromkeys(paths, now) | self._ready
+                self._renamed = {new: old for new, old in earlier.items() if old} | self._renamed
+            raise
+        self.complete_until = began
+        return has_arrived
+
+    def _record(self, manifest: StreamManifest, earlier: dict[str, str]) -> bool:
+        """Record files, and then add them to the manifest. ``earlier``: {path: its earlier path,
+        or ""}. Returns True if any is new. Raises OSError."""
+        files = [file for path in earlier if (file := self._inspect(path))]
         files = [file for file in files if not manifest.contains(file)]
         if files:
             renamed = [
@@ -193,13 +209,12 @@ class Arrivals(FileSystemEventHandler):
             # In this order, so that a driver that dies in between takes the new name again.
             if renamed:
                 json_lines.append(self._job / RENAMED, [[seq] for seq in renamed])
-            due = time.time() - manifest.schedule.begins
-            json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
             for seq in renamed:
                 manifest.retract_renamed(seq)
+            due = time.time() - manifest.schedule.begins
+            json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
             for file in files:
                 manifest.append(file, due)
-        self.complete_until = began
         return bool(files)
 
     def take_last(self, manifest: StreamManifest) -> None:

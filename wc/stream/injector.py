@@ -101,6 +101,8 @@ class Injector(threading.Thread):
                 log.warning("%s: a Redis lost splits of %s: sent again", self._job, self._origin)
             except Unavailable as error:
                 self._wait(RETRY_SECONDS, str(error))
+            except OSError as error:
+                self._wait(1.0, f"new files cannot be recorded: {error}")
             except Exception:
                 log.exception("%s: the injection of %s is interrupted", self._job, self._origin)
                 self._wait(1.0, "an unforeseen error, which the driver's log has")

@@ -71,12 +71,12 @@ class LeftOut:
         return path in self._reasons
 
     def note(self, path: str, reason: str) -> None:
-        """Record why a file is left out; "" if it is not."""
+        """Record why a file is left out; "" if it is not. Raises OSError."""
         if self._reasons.get(path, "") == reason:
             return
+        json_lines.append(self._job / NAME, [[path, reason]])
         if reason:
             log.warning("not counted: %s", reason)
             self._reasons[path] = reason
         else:
             del self._reasons[path]
-        json_lines.append(self._job / NAME, [[path, reason]])

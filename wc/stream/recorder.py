@@ -13,12 +13,13 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import work_log, worker_files
+from wc.core import atomic_file, json_lines, work_log, worker_files
 from wc.jobs.folder import JobFolder
 
 log = logging.getLogger(__name__)
@@ -99,11 +100,8 @@ class Recorder(threading.Thread):
             self.latest = row
             path = self._folder.path / NAME
             try:
-                with path.open("ab", buffering=0) as file:
-                    size, line = file.tell(), json.dumps(row).encode() + b"\n"
-                    if file.write(line) < len(line):  # the disk is full
-                        file.truncate(size)
-                if size >= MAX_FILE_BYTES:
+                json_lines.append(path, [row], durable=False)
+                if path.stat().st_size >= MAX_FILE_BYTES:
                     halve(path)
             except OSError as error:  # counting goes on with a full disk
                 log.warning("%s: %s", self._folder.name, error)
@@ -125,13 +123,11 @@ class Recorder(threading.Thread):
 def halve(path: Path) -> None:
     """Keep every second line of a recording, and the last, with the latencies of those left out.
     So it has the whole stream, whose earlier hours are coarser."""
-    halved = path.with_name(f"{path.name}.part")
-    with path.open() as lines, halved.open("w") as kept:
-        for line in lines:
-            rows = [json.loads(text) for text in (line, next(lines, "")) if text]
+    recorded = json_lines.read(path)
+    with atomic_file.replacing(path) as kept:
+        while rows := list(islice(recorded, 2)):
             latency: dict[str, Counter[str]] = defaultdict(Counter)
             for row in rows:
                 for stage, histogram in row.get("latency", {}).items():
                     latency[stage].update(histogram)
-            kept.write(json.dumps(rows[-1] | {"latency": latency}) + "\n")
-    halved.replace(path)
+            kept.write(json.dumps(rows[-1] | {"latency": latency}).encode() + b"\n")

@@ -22,6 +22,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core.config import Config
 from wc.core.printable import printable
 from wc.counts import delta
+from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.jobs.splits import FileSplit
 from wc.mapreduce.job import Job
@@ -83,9 +84,20 @@ class Task:
         number = int(re.sub(r".*\D", "", self.path))
         return job_of(self._tasks, splits_of(self._tasks.maps, self._replicas)), number
 
+    def _is_obsolete(self) -> bool:
+        """Return True if the job has been complete and its intermediate files are removed. A Redis
+        has then lost the task's counters, but the output does not need the task any more."""
+        if os.path.exists(self._tasks.folder):
+            return False
+        folder = JobFolder(self._log.parent)
+        outcome = folder.outcome() or folder.earlier_outcome(0)
+        return bool(outcome and outcome.get("complete"))
+
     def _run(self) -> Generator[bytes, None, None]:
         """Run the task until an attempt succeeds. Raises TaskFailed, LookupError."""
         self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job folder
+        if self._is_obsolete():
+            return
         task = self._job_and_task()
         for attempts_left in reversed(range(self._attempts)):
             try:

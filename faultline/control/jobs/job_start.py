@@ -80,6 +80,7 @@ def start(
     job = submission(spec, shares)
     del shares  # they are large with millions of files
     first, *others = spec.origins
+    prepare_silent(cluster, job, names)
     results_or_raise(prepare(cluster, job, others))
     begun(spec.name)
     cluster.ask(cluster.inventory.host(first), "prepare", "--activate", stdin=job.request(first))
@@ -154,6 +155,16 @@ def prepare(
     """Store the job durably on these origins, without starting it. Returns answers by host."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
+
+
+def prepare_silent(cluster: Cluster, job: Submission, names: job_names.Names | None) -> None:
+    """Prepare the origins that did not tell their names, before all others. Raises HostError.
+
+    Such a host may have begun a job of this name and then gone down. The others must not replace
+    their prepared parts of that job.
+    """
+    if names and names.unreachable:
+        results_or_raise(prepare(cluster, job, names.unreachable))
 
 
 def activate(

@@ -61,7 +61,8 @@ def retract(cluster: Cluster, name: str, pattern: str) -> tuple[JobSpec, Revisio
     if (exact := input_patterns.among(pattern, paths)) != pattern:  # as for a deleted `a[1].txt`
         counted = _files(cluster, spec, exact)
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
-    if not any(retracted.values()):
+    # An interrupted revision may be active on the origins of these files, and not on the others.
+    if not any(retracted.values()) and len(_revisions(counted)) == 1:
         raise JobError(f"job {spec.name} counts no file that matches {format_globs(pattern)}")
     return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
 
@@ -182,6 +183,10 @@ def _sum(lists: dict[str, list[Any]]) -> int:
     return sum(map(len, lists.values()))
 
 
+def _revisions(counted: dict[str, Answer]) -> set[int]:
+    return {answer["revision"] for answer in counted.values()}
+
+
 def _files(cluster: Cluster, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
     """Return each origin's counted files: all, or those that match. Raises HostError."""
     globs = without_secrets(globs)
@@ -212,7 +217,7 @@ def _revise(
     added: dict[str, list[Row]],
     changes: Revision,
 ) -> Revision:
-    revisions = {answer["revision"] for answer in counted.values()}
+    revisions = _revisions(counted)
     if not _sum(retracted) and not _sum(added) and len(revisions) == 1:
         return changes
     _require_deltas(spec, _sum(retracted))

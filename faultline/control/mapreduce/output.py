@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 
 from faultline.control.jobs.job_names import JobError
 from faultline.control.runs.owner import acting_as_owner
+from wc.core.atomic_file import sync_folder
 
 SUCCESS = "_SUCCESS"
 
@@ -48,7 +49,9 @@ def fetch(folder: Path, output: Path, reduces: int) -> None:
                 os.fsync(target.fileno())
         with acting_as_owner(output):
             (unfinished / SUCCESS).touch()
+            sync_folder(unfinished)
             unfinished.rename(output)
+            sync_folder(output.parent)
     except BaseException:
         with acting_as_owner(output):
             shutil.rmtree(unfinished, ignore_errors=True)

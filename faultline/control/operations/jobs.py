@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from importlib import import_module
@@ -14,7 +16,7 @@ from faultline.control.cluster import Cluster, HostError
 from faultline.control.formats import plural
 from faultline.control.jobs import commit_variants, drift, job_list, job_start, revise_job
 from faultline.control.jobs.job_names import JobError
-from faultline.control.jobs.job_progress import Progress, follow
+from faultline.control.jobs.job_progress import RETRY_SECONDS, Progress, follow
 from faultline.control.jobs.job_results import Figures, figures, outdated_line, summary_lines
 from faultline.control.jobs.specifying import Request
 from faultline.control.operations.words import first_words, table
@@ -23,6 +25,7 @@ from faultline.control.stream import sample
 from provision.exit_codes import Detached
 from provision.inventory.model import Inventory
 from provision.result import Listener, Result
+from wc.core.records import Words
 from wc.jobs.spec import JobSpec
 
 
@@ -86,7 +89,8 @@ def start_job(
             for module in ("faultline.control.runs.recording", "faultline.control.word_table"):
                 Thread(target=import_module, args=(module,), daemon=True).start()
             with listener.live(progress_bar.reporter) as report:
-                progress = follow(cluster, job.spec, report, anew=not job.attached)
+                to_end = partial(follow, cluster, job.spec, report, anew=not job.attached)
+                progress, found = final_words(cluster, job.name, to_end, top, listener)
         except KeyboardInterrupt:
             if not begun:  # nothing has started on any host
                 raise
@@ -95,7 +99,7 @@ def start_job(
             ) from None
         from faultline.control.runs.recording import try_to_record  # noqa: PLC0415 - see above
 
-        answer |= ended(cluster, job.name, progress, top)
+        answer |= ended(progress, found)
         if job.attached and progress.had_ended:
             hint = "--replace counts anew"
             listener.say(f"job {job.name}: it had already ended; nothing was counted ({hint})")
@@ -112,9 +116,30 @@ def start_job(
     return Result(answer, words, failed=incomplete(job.name, progress) or outdated)
 
 
-def ended(cluster: Cluster, job: str, progress: Progress, top: int) -> JobResult:
-    """Return the most frequent words of a job that has ended."""
-    words = first_words(cluster, job, top)
+def final_words(
+    cluster: Cluster, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
+) -> tuple[Progress, Words]:
+    """Follow a job to its end, and return its most frequent words.
+
+    A kill or a power cut may set a Redis back after the end, and its driver needs a moment to
+    notice. So the job is followed again until the words are those of the host's outcome.
+    """
+    warned = False
+    while True:
+        progress = follow_to_end()
+        words = first_words(cluster, job, top)
+        outcome = progress.outcomes.get(words["host"])
+        # A host of an earlier version sends no digest.
+        if not outcome or words.get("digest") in (None, outcome["state"]):
+            return progress, words
+        if not warned:
+            listener.warn(f"job {job}: waits for the driver of {words['host']} to publish again")
+            warned = True
+        time.sleep(RETRY_SECONDS)
+
+
+def ended(progress: Progress, words: Words) -> JobResult:
+    """Return the result of a job that has ended."""
     found = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
     return found | {"host": words["host"], "complete": progress.complete}
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import asdict
+from functools import partial
 from typing import TypedDict
 
 from faultline.control import progress_bar
@@ -14,7 +15,7 @@ from faultline.control.jobs import finding
 from faultline.control.jobs.job_progress import follow
 from faultline.control.jobs.job_results import dead_lines, figures, revision_line
 from faultline.control.jobs.revise_job import Revision
-from faultline.control.operations.jobs import JobResult, ended, incomplete, warning
+from faultline.control.operations.jobs import JobResult, ended, final_words, incomplete, warning
 from faultline.control.operations.words import table
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Inventory
@@ -44,8 +45,9 @@ def revise(
         if not wait:
             return Result(answer)
         with listener.live(progress_bar.reporter) as report:
-            progress = follow(cluster, spec, report, anew=False)
-        answer |= ended(cluster, spec.name, progress, top)
+            to_end = partial(follow, cluster, spec, report, anew=False)
+            progress, words = final_words(cluster, spec.name, to_end, top, listener)
+        answer |= ended(progress, words)
         listener.say(f"job {spec.name}: {'up to date' if progress.complete else 'incomplete'}")
         for text in dead_lines(progress):
             listener.say(text)

@@ -12,8 +12,8 @@ from faultline.control.jobs import drift, finding
 from faultline.control.jobs.job_names import JobError
 from faultline.control.jobs.job_progress import Progress, follow
 from faultline.control.jobs.specifying import Request
-from faultline.control.operations.jobs import incomplete
-from faultline.control.operations.words import first_words, table
+from faultline.control.operations.jobs import final_words, incomplete
+from faultline.control.operations.words import table
 from faultline.control.runs import recorded
 from faultline.control.runs.folder import SHED
 from faultline.control.runs.recording import try_to_record
@@ -60,7 +60,8 @@ def stream(
         listener.say(f"stream {spec.name}: {action}")
         if not wait:
             return Result(StreamResult(job=spec.name))
-        progress = _follow(cluster, spec, listener)
+        to_end = partial(_follow, cluster, spec, listener)
+        progress, found = final_words(cluster, spec.name, to_end, top, listener)
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = summary.figures(spec, progress, data)
         workers = worker_figures.of_run(cluster, spec.name, data)
@@ -69,7 +70,7 @@ def stream(
         run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
         if run and figures["shed"]:
             listener.say(f"{run}/{SHED} names the files that were shed")
-        words = first_words(cluster, spec.name, top)["words"]
+    words = found["words"]
     answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
     answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
     shed = "" if figures["complete"] else f"stream {spec.name}: some files were shed"

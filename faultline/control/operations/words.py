@@ -92,6 +92,7 @@ def _state(cluster: Cluster, job: str) -> tuple[str, JobState | None]:
 
 
 def _joined(words: Words, state: JobState | None) -> Counts:
+    words.pop("digest", None)
     if state:
         return cast(Counts, {**words, **state.figures()})
     unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}

@@ -98,4 +98,6 @@ def _ask(cluster: Cluster, host: Host, job: str, start: float) -> _HostData:
     for line in lines:
         with suppress(ValueError):  # a file's last line is empty or incomplete
             (repairs if line.startswith("[") else rows).append(json.loads(line))
-    return _HostData(rows, faults, json.loads(checkpoints or "[]"), repairs)
+    with suppress(ValueError):  # there is no record, or a power cut has damaged it
+        return _HostData(rows, faults, json.loads(checkpoints), repairs)
+    return _HostData(rows, faults, [], repairs)

@@ -28,27 +28,31 @@ def start(
     """
     stream = request.stream
     assert stream  # noqa: S101 - narrows the type
+    names = None
     if request.name:
-        request = replace(request, name=_free_name(cluster, request.name))
+        _require_free(cluster, request.name)
+        names = job_names.ask(cluster)
+        request = replace(request, name=job_names.available_name(request.name, names))
     if stream.watch:
         _require_watchable(cluster, stream.watch)
     shares = job_start.files_by_origin(cluster, request, report)
     request = replace(request, stream=at_full_rate(stream, shares))
     spec = specify(cluster.inventory, request, shares)
-    results_or_raise(job_start.prepare(cluster, job_start.submission(spec, shares), spec.origins))
+    job = job_start.submission(spec, shares)
+    job_start.prepare_silent(cluster, job, names)
+    results_or_raise(job_start.prepare(cluster, job, spec.origins))
     results_or_raise(job_start.activate(cluster, spec))
     return spec
 
 
-def _free_name(cluster: Cluster, name: str) -> str:
-    """Return the name under which a new stream is stored. Raises JobError if a job has it."""
+def _require_free(cluster: Cluster, name: str) -> None:
+    """Raise JobError if a job has this name."""
     require_good_name(name)
     if existing := finding.find(cluster, name):
         raise JobError(
             f"job {existing.name!r} exists; choose another --name, or delete that job: "
             f"fab delete-job --job {existing.name}"
         )
-    return job_names.available_name(name, job_names.ask(cluster))
 
 
 def _require_watchable(cluster: Cluster, folder: str) -> None:

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from faultline.control.jobs import job_start, specifying
+from faultline.control.cluster import HostError
+from faultline.control.jobs import finding, job_names, job_start, specifying
 from wc.cli.file_commands import ANSWERS
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
@@ -55,3 +56,25 @@ def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
     request = specifying.Request("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
     shares = {"h1": [[f"/in/{number}", 14, 1, "none", False] for number in range(files)]}
     assert specifying.specify(inventory, request, shares).batch == batch
+
+
+def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Given a first origin that is down, and others that know no job of that name
+    prepared: list[str] = []
+
+    def prepare(_: Any, __: Any, origins: list[str]) -> dict[str, Any]:
+        prepared.extend(origins)
+        return {name: HostError(name, "is down") if name == "h1" else {} for name in origins}
+
+    spec = JobSpec("job", "/in/*", "whitespace", "strict", 9, 1, HOSTS, True, 1.0)
+    monkeypatch.setattr(finding, "look_up", lambda *_: (None, job_names.Names([], set(), ("h1",))))
+    monkeypatch.setattr(job_start, "files_by_origin", lambda *_: {host: [] for host in HOSTS})
+    monkeypatch.setattr(job_start, "specify", lambda *_: spec)
+    monkeypatch.setattr(job_start, "prepare", prepare)
+    # If the start is repeated; expect it to fail before it touches the others
+    request = specifying.Request("/in/*", "job", "whitespace", "strict", 9, shared=True)
+    with pytest.raises(HostError, match="h1: is down"):
+        job_start.start(SimpleNamespace(inventory=None), request, print)  # type: ignore[arg-type]
+    assert prepared == ["h1"]

@@ -69,3 +69,18 @@ def test_a_job_without_deltas_retracts_nothing(monkeypatch: pytest.MonkeyPatch) 
     assert "1 file cannot be retracted, as --commit fcall keeps" in str(refused.value)
     assert str(refused.value).endswith("--input '/in/b c' --commit fcall")
     assert "revise" not in hosts.asked
+
+
+def test_the_same_retraction_completes_one_that_was_cut_short(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Given a revision that is active only on the origin of the retracted file."""
+
+    class CutShort(Hosts):
+        def ask(self, host: Any, verb: str, *words: str, stdin: str = "") -> dict[str, Any]:
+            answer = super().ask(host, verb, *words, stdin=stdin)
+            return answer | {"revision": int(host.name == "h1"), "files": [], "retracts": []}
+
+    hosts = CutShort({})
+    revised(monkeypatch, hosts)
+    assert hosts.asked.count("activate") == 3

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.wc.support.disk import record_syncs
 from wc.core import atomic_file
 from wc.jobs import manifest_file
 from wc.jobs.folder import JobFolder
@@ -20,22 +21,7 @@ SPEC = JobSpec("job", "/in/*", "whitespace", "strict", 100, 1, ("h1",), True, 1.
 
 @pytest.fixture
 def synced(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Names that were fsynced, and ``old -> new`` of renames, in their order."""
-    seen: list[str] = []
-    fsync, replace = os.fsync, Path.replace
-
-    def recorded_fsync(descriptor: int) -> None:
-        seen.append(Path(os.readlink(f"/proc/self/fd/{descriptor}")).name)
-        fsync(descriptor)
-
-    def recorded_replace(source: Path, target: Path) -> Path:
-        replaced = replace(source, target)
-        seen.append(f"{source.name} -> {target.name}")
-        return replaced
-
-    monkeypatch.setattr(os, "fsync", recorded_fsync)
-    monkeypatch.setattr(Path, "replace", recorded_replace)
-    return seen
+    return record_syncs(monkeypatch)
 
 
 @pytest.mark.parametrize("content", ["é", "é".encode()])

@@ -18,6 +18,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.wc.mapreduce.test_apps import lines, run
+from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
 from wc.jobs.manifest import Manifest
 from wc.mapreduce import map_output, output, runs
@@ -172,6 +173,28 @@ def test_an_app_that_is_not_deterministic_is_found_out(tmp_path: Path) -> None:
     job.map("0")
     assert [one["same"] for one in job.notes()["0"]] == [True, False]
     assert (job.folder / "0").read_bytes() == first
+
+
+def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Given a map task whose file and notes are empty, because they were not synced
+    (tmp_path / "text").write_text("a\n")
+    source = "def map(p, line): yield line, 1\ndef reduce(word, ones): yield sum(ones)"
+    (split,) = (s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], "letters")).splits(1, 1))
+    job = Job("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
+    synced = record_syncs(monkeypatch)
+    job.make_folder()
+    assert synced == ["job", tmp_path.name]
+    job.map("0")
+    for name in ("0", "notes/0"):
+        (job.folder / name).write_bytes(b"")
+    assert job.notes() == {}
+    # If it runs again; expect the app not to be blamed for the difference
+    job.map("0")
+    assert [(one["same"], one["again"]) for one in job.notes()["0"]] == [(True, True)]
+    # Expect the name of a part to be on disk before its task is committed
+    job.reduce(0)
+    assert synced[-1] == "output"
+    assert (job.output / "part-00000").read_text() == "a\t1\n"
 
 
 def test_more_than_is_kept_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,7 @@ import pytest
 from watchdog.events import EventsLostEvent
 
 from tests.wc.support.cluster import eventually
+from tests.wc.support.disk import no_room
 from wc.inputs.expand import InputError
 from wc.jobs.schedule import Schedule
 from wc.jobs.stream_manifest import StreamManifest
@@ -170,3 +171,27 @@ def test_a_host_that_lost_the_list_of_arrivals(tmp_path: Path) -> None:
     watched.take_last(manifest)
     assert manifest.total == 0
     assert "this host lost its disk" in left_out.read(tmp_path)[str(tmp_path / "in")]
+
+
+def test_files_that_come_while_the_disk_is_full_are_taken_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Given three files, and room for the record of one and a half
+    monkeypatch.setattr(arrivals, "QUIET_SECONDS", 0.0)
+    (tmp_path / "in").mkdir()
+    for name in "abc":
+        (tmp_path / "in" / name).write_text("word")
+    manifest, watched = watched_manifest(), Arrivals(str(tmp_path / "in"), 0.0, tmp_path)
+    watched.begin(manifest)
+    try:
+        with no_room(beyond=len(str(tmp_path)) + 120), pytest.raises(OSError, match="too large"):
+            watched.take(manifest)
+        # If there is room again; expect all of them
+        watched.take(manifest)
+    finally:
+        watched.end()
+    assert live(manifest) == ["a", "b", "c"]
+    # ... and the next driver to give them the same numbers
+    again = watched_manifest()
+    with watching(tmp_path, again):
+        assert again.inputs == manifest.inputs

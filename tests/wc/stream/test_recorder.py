@@ -9,11 +9,11 @@ from wc.stream.recorder import halve
 
 
 def test_a_halved_recording_has_the_whole_stream(tmp_path: Path) -> None:
-    """Given seven lines, one of them without an answer of Redis. Expect half of them, the last one
-    among them, and each latency."""
+    """Given seven lines, one of them without an answer of Redis, and half a line that a power cut
+    left. Expect half of them, the last one among them, and each latency."""
     path = tmp_path / "samples.jsonl"
     rows = [{"at": at, "latency": {"total": {"250": 2, str(at): 1}}} for at in range(6)]
-    path.write_text("".join(json.dumps(row) + "\n" for row in [*rows, {"at": 6}]))
+    path.write_text("".join(json.dumps(row) + "\n" for row in [*rows, {"at": 6}]) + '{"at')
     halve(path)
     kept = [json.loads(line) for line in path.read_text().splitlines()]
     assert [row["at"] for row in kept] == [1, 3, 5, 6]

@@ -1,0 +1,140 @@
+"""A host's programs go on from what a power cut or a full disk has left of its files."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from faultline.control.jobs.job_state import job_state
+from tests.wc.driver.test_job import write_files
+from tests.wc.support.cluster import Cluster, kill
+from tests.wc.support.disk import no_room, record_syncs
+from wc.backends.modes import own_replica
+from wc.cli import follow, host_status
+from wc.core import config, worker_files
+from wc.counts.delta import pack
+from wc.driver.job_loop import JobRun
+from wc.jobs import plan_progress, tombstones
+from wc.jobs.folder import JobFolder
+from wc.replication import delta_archive
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture
+def host(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
+    """One host that has the job "job", and no driver or worker."""
+    cluster = make_cluster(nodes=1)
+    write_files(tmp_path / "in", 3, 10)
+    spec = cluster.submit("job", f"{tmp_path}/in/*.txt")
+    cluster.replicas().all[0].registry.open(spec)
+    return cluster
+
+
+def job_folder(cluster: Cluster, name: str = "h1") -> JobFolder:
+    return JobFolder(cluster.node(name).folder / "jobs" / "job")
+
+
+@pytest.mark.parametrize("left", [b"", b"\0" * 40])
+def test_files_that_were_not_synced_hinder_no_command(host: Cluster, left: bytes) -> None:
+    node, folder = host.nodes[0], job_folder(host)
+    host.start()
+    host.wait("job")
+    for path in (folder.path / "progress.json", folder.path.parent / plan_progress.NAME):
+        path.write_bytes(left)
+    assert host.ask(node, "state")["job"]["published"]
+    end = host.ask(node, "watch", "--job", "job")
+    assert (end["phase"], end["applied"]) == ("done", 3)
+
+
+def test_an_archive_whose_first_write_was_lost_is_empty(tmp_path: Path) -> None:
+    (tmp_path / delta_archive.NAME).touch()
+    archive = delta_archive.Archive(tmp_path)
+    assert archive.get("h1", [1]) == {}
+    archive.add("h1", [(1, pack({"a": 1}))])
+    assert archive.get("h1", [1]) == {1: pack({"a": 1})}
+
+
+def test_a_driver_syncs_a_manifest_before_any_replica_hears_of_it(
+    host: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced = record_syncs(monkeypatch)
+    JobRun(job_folder(host), host.replicas(), config.load(host.nodes[0].config_path))
+    assert synced == ["job"]
+
+
+def test_drivers_complete_a_start_that_was_cut_short(cluster: Cluster, tmp_path: Path) -> None:
+    # Given a job that is active on its first origin, and prepared on the others
+    expected = write_files(tmp_path / "in", 6, 100)
+    cluster.submit("job", f"{tmp_path}/in/*.txt")
+    for name in ("h2", "h3"):
+        folder = job_folder(cluster, name).path
+        (folder / "spec.json").rename(folder / "spec.pending")
+    # Expect it to end without another command
+    cluster.start()
+    cluster.wait("job")
+    assert cluster.counts("job") == [expected] * 3
+
+
+def test_a_redis_that_has_lost_a_retraction_does_not_show_a_complete_job(
+    host: Cluster, tmp_path: Path
+) -> None:
+    # Given a checkpoint of a complete job, from which a file is retracted afterwards
+    node = host.nodes[0]
+    host.start()
+    host.wait("job")
+    host.client("h1").save()
+    path = job_folder(host).manifest().live[0].path
+    request = json.dumps({"revision": 1, "retracted": [path], "files": []})
+    host.ask(node, "revise", "--job", "job", stdin=request)
+    host.ask(node, "activate", "--job", "job", "--revision", "1")
+    (outcome,) = host.wait("job")
+    # If Redis returns to the checkpoint, and the driver has not noticed it yet
+    for process in node.processes:
+        kill(process)
+    node.kill_redis()
+    node.start_redis()
+    host.load(node)
+    # Expect neither its state nor its words to pass for the result
+    state = job_state("job", {"h1": host.ask(node, "state")})  # type: ignore[dict-item]
+    assert state
+    assert state.waits_for == ("the driver of h1 to end the job",)
+    assert host.ask(node, "top")["digest"] != outcome["state"]
+
+
+def test_a_deleted_job_is_not_found_in_a_redis_that_has_lost_its_deletion(host: Cluster) -> None:
+    node, folder = host.nodes[0], job_folder(host)
+    tombstones.add(folder.path.parent, {"job": ["h1"]})
+    shutil.rmtree(folder.path)
+    assert host.ask(node, "job", "--job", "job") == {}
+
+
+def test_a_worker_and_a_plan_need_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_progress, "WRITE_SECONDS", 0.0)
+    with no_room(), plan_progress.writing(tmp_path) as progress:
+        progress(1)
+        worker_files.write(tmp_path, "worker-0", 1)
+    assert [path.name for path in tmp_path.rglob("*")] == [worker_files.FOLDER]
+
+
+def test_a_command_says_that_the_disk_is_full(host: Cluster) -> None:
+    node, folder = host.nodes[0], job_folder(host)
+    (folder.path / "manifest.next.part").symlink_to("/dev/full")
+    request = json.dumps({"revision": 1, "retracted": [], "files": []})
+    with pytest.raises(AssertionError, match=r"^No space left on device: make room on its disk"):
+        host.ask(node, "revise", "--job", "job", stdin=request)
+
+
+def test_a_job_says_that_it_waits_for_room(host: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    settings = config.load(host.nodes[0].config_path)
+    troubles = {"h1/driver": f"the disk of {settings.jobs} is full"}
+    assert next(follow.watch(settings, "job"))["troubles"] == troubles
+    facts = host_status.status(settings, own_replica(settings), "job")["job"]
+    assert facts
+    assert facts["troubles"] == troubles
