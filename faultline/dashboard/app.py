@@ -28,7 +28,7 @@ from faultline.dashboard import metrics
 from faultline.dashboard.access import refusal
 from faultline.dashboard.collector import SECONDS, Collector
 from faultline.faults import table
-from faultline.faults.kind import ANY
+from faultline.faults.kind import ANY, HOST
 from faultline.tasks.options import flag
 from provision.build.cache import PACKAGES
 from provision.exit_codes import UsageError
@@ -114,7 +114,13 @@ class Dashboard:
         # The page requests its parts with its own token.
         text = file.read_text()
         if file.suffix == ".html":
-            text = text.replace("FAULTS", html.escape(json.dumps(FAULTS)))
+            # Each host has buttons for the kinds that hit a whole one, unless they are refused.
+            faults = FAULTS | {
+                name: FAULTS[name] | {"hitsHost": not kind.refusal(self._collector.inventory)}
+                for name, kind in table.KINDS.items()
+                if kind.program == HOST
+            }
+            text = text.replace("FAULTS", html.escape(json.dumps(faults)))
             text = text.replace("TOKEN", quote(self._token, safe="")).replace(
                 "PROGRAM", Program.name
             )

@@ -34,7 +34,7 @@ class Collector:
     """Follows all hosts until `close`."""
 
     def __init__(self, inventory: Inventory) -> None:
-        self._inventory = inventory
+        self.inventory = inventory
         self._latest: dict[str, tuple[float, Snapshot | HostError]] = {}
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
@@ -56,7 +56,7 @@ class Collector:
         while not self._over.is_set():
             try:
                 for answer in snapshot.follow(
-                    self._cluster.connector(host), self._inventory, SECONDS
+                    self._cluster.connector(host), self.inventory, SECONDS
                 ):
                     self._log.extend(f"{host.name} {line}" for line in answer["log"])
                     self._latest[host.name] = time.monotonic(), answer
@@ -84,11 +84,11 @@ class Collector:
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
-        for host in self._inventory.hosts:
+        for host in self.inventory.hosts:
             last, answer = self._latest.get(host.name, (now, HostError(host.name, "not asked yet")))
             is_silent = now - last > SILENCE_SECONDS
             answers[host.name] = HostError(host.name, "does not answer") if is_silent else answer
-        status: dict[str, Any] = dict(compose(self._inventory, answers))
+        status: dict[str, Any] = dict(compose(self.inventory, answers))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
         status["at"] = time.time()
         status["figures"] = self._figures(status, rows)

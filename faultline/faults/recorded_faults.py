@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from contextlib import suppress
 from typing import Any, TypedDict
 
@@ -11,6 +12,8 @@ from provision.connect.contract import Connector
 
 #: Maximum seconds until a host answers.
 ANSWER_SECONDS = 60.0
+#: Seconds that a disk may take to fill, and a program to end after a write has failed.
+FULL_SECONDS = 3.0
 
 
 class Exit(TypedDict):
@@ -33,12 +36,22 @@ def history(connector: Connector, folder: str, since: float) -> list[dict[str, A
 
 
 def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
-    """List the exits on a host at ``since`` or later, oldest first. Raises ConnectorError."""
+    """List the exits on a host at ``since`` or later, oldest first. Raises ConnectorError.
+
+    A full disk counts as the cause of all exits while it lasts.
+    """
     found: list[Exit] = []
     for line in _read(connector, folder, "exits").splitlines():
         with suppress(ValueError):  # a full disk may have cut the line short
             found.append({"host": connector.host.name} | json.loads(line))
-    return [one for one in found if one["at"] >= since]
+    found = [one for one in found if one["at"] >= since]
+    faults = history(connector, folder, since - FULL_SECONDS) if found else []
+    full = [
+        (fault["began"] - FULL_SECONDS, (fault["ended"] or math.inf) + FULL_SECONDS)
+        for fault in faults
+        if fault["fault"] == "fill-disk"
+    ]
+    return [one for one in found if not any(begin <= one["at"] <= end for begin, end in full)]
 
 
 def _read(connector: Connector, folder: str, name: str) -> str:

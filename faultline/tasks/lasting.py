@@ -31,11 +31,11 @@ class Fault(dict[Key, Any]):
         self._parts: list[Lasting] = faults
 
     def __enter__(self) -> Self:
-        """Raises Error for a kill that does not last; `kill_redis` allows that."""
+        """Raises Error for a kill or power cut that does not last; `kill_redis` allows that."""
         if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
-            raise Error("kill: the program starts again at once: keep it down by for_=SECONDS")
+            raise Error("what was killed starts again at once: keep it down by for_=SECONDS")
         for part in self._parts:
-            if part["target"] != part["id"]:  # partitions add up
+            if part["target"] != part["id"]:  # faults of links and hosts add up
                 _held[part["id"]] = _place(self._cluster, part)
         return self
 

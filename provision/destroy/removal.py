@@ -41,7 +41,8 @@ if {folder}/env/bin/python -I -c 'import cgroups' 2>/dev/null; then
 fi
 """
 DISK = """
-if [ -e {folder}/disk.img ] || [ -e {folder}/disk ]; then {unmount} && echo '{changed}its disk'; fi
+[ -e {folder}/disk.img ] || [ -n "$(find {folder}/disk -maxdepth 0 -type d 2>/dev/null)" ] || exit 0
+{unmount} && echo '{changed}its disk'
 """
 UNIT = """
 set -e

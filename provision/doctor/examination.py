@@ -28,6 +28,7 @@ from provision.doctor.trials import (
     CGROUPS,
     PARTITIONS,
     CapabilityCheck,
+    disk_trials,
     namespaces,
     raft_trials,
 )
@@ -76,7 +77,7 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     has_namespace, data = abilities(inventory).has_namespace, inventory.hosts[0].data
     yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _programs(inventory, _run_here)
-    yield from _try(raft_trials(inventory), _run_here)
+    yield from _try((*raft_trials(inventory), *disk_trials(inventory)), _run_here)
     yield from _disk(_run_here(_space(data))[1], data)
     yield from _cgroups()
     if has_namespace and os.geteuid() == 0:
@@ -99,7 +100,7 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         findings += _python(python)
     findings += _programs(inventory, run)
-    findings += _try(raft_trials(inventory), run)
+    findings += _try((*raft_trials(inventory), *disk_trials(inventory)), run)
     findings += _disk(run(_space(host.data))[1], host.data)
     findings += _try((CGROUPS, *PARTITIONS), run)
     others = f"find {host.data} -mindepth 2 -maxdepth 2 -type d ! -name env"

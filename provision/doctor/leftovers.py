@@ -88,7 +88,8 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
         owner = folder.parent.name
         if owner != inventory.cluster.name or folder.name not in hosts:
             pids = [pid for pid, _, cwd in processes if f"{cwd}/".startswith(f"{folder}/")]
-            yield _Item(owner, f"data folder {folder}", pids, f"rm -r {folder}")
+            unmount = f"umount {folder}/disk; " * os.path.ismount(folder / "disk")
+            yield _Item(owner, f"data folder {folder}", pids, f"{unmount}rm -r {folder}")
     comment = user_comment("")
     # Where root is the only user, clusters have no users, and others' processes are not in sight.
     for user in pwd.getpwall() if inventory.redis_user != "root" else ():

@@ -78,6 +78,17 @@ def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
     return [CapabilityCheck("raft", server_commands.trial(inventory), True, fix)]
 
 
+def disk_trials(inventory: Inventory) -> list[CapabilityCheck]:
+    """Return the check that mounts an image, if the inventory has `disk`."""
+    mount = (
+        "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
+        " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"
+    )
+    fix = "it needs this machine's root, and loop devices; or leave [cluster] disk out"
+    trial = CapabilityCheck("[cluster] disk", f"unshare --mount sh -ec '{mount}'", True, fix)
+    return [trial] if inventory.cluster.disk else []
+
+
 def namespaces(tag: str) -> tuple[list[CapabilityCheck], str]:
     """Return the checks for hosts as namespaces, and the command that removes what they made.
 

@@ -8,6 +8,7 @@ const points = [];
 const FAULT_SECONDS = 60;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
 const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
+const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
 
 function make(name, text = "", kind = "") {
   const made = document.createElement(name);
@@ -165,23 +166,36 @@ function hostCard(name) {
   card.id = `host-${name}`;
   const cut = button("cut it off", `partition --isolate ${name} --for ${FAULT_SECONDS}`);
   label(cut);
-  card.append(make("h2", name), cut, make("p", "", "replica"), make("div", "", "processes"));
+  card.append(make("h2", name), cut, faultButtons(HOST_FAULTS, `--host ${name}`));
+  card.append(make("p", "", "replica"), make("div", "", "processes"));
   return card;
+}
+
+function faultButtons(kinds, target) {
+  const buttons = make("div", "", "buttons");
+  for (const [begin, kind] of kinds) {
+    const words = [begin, target, kind.options, kind.lasts && `--for ${FAULT_SECONDS}`];
+    buttons.append(button(begin, words.filter(Boolean).join(" ")));
+    if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
+  }
+  buttons.querySelectorAll("button").forEach(label);
+  return buttons;
+}
+
+// A fault's button gives way to the one that ends it.
+function showButtons(parent, kinds, faults) {
+  for (const [begin, kind] of kinds.filter(([, kind]) => kind.ends)) {
+    const isInForce = faults.some((fault) => kind.names.includes(fault.fault));
+    parent.querySelector(`[data-run^="${begin} "]`).hidden = isInForce;
+    parent.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isInForce;
+  }
 }
 
 function processRow(host, name, open) {
   const row = make("details");
   row.dataset.process = name;
   row.open = open;
-  const target = `--process ${name} --host ${host}`;
-  const buttons = make("div", "", "buttons");
-  for (const [begin, kind] of PROCESS_FAULTS) {
-    const words = [begin, target, kind.options, kind.lasts && `--for ${FAULT_SECONDS}`];
-    buttons.append(button(begin, words.filter(Boolean).join(" ")));
-    if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
-  }
-  buttons.querySelectorAll("button").forEach(label);
-  row.append(make("summary"), buttons);
+  row.append(make("summary"), faultButtons(PROCESS_FAULTS, `--process ${name} --host ${host}`));
   return row;
 }
 
@@ -192,17 +206,13 @@ function showProcess(row, one, faults) {
   const summary = row.querySelector("summary");
   summary.textContent = `${one.name}: ${texts.join(", ")}${again}`;
   summary.className = running && !faults.length ? "" : "bad";
-  // A fault's button gives way to the one that ends it.
-  for (const [begin, kind] of PROCESS_FAULTS.filter(([, kind]) => kind.ends)) {
-    const isInForce = faults.some((fault) => kind.names.includes(fault.fault));
-    row.querySelector(`[data-run^="${begin} "]`).hidden = isInForce;
-    row.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isInForce;
-  }
+  showButtons(row, PROCESS_FAULTS, faults);
 }
 
 function showHost(name, status) {
   const card = element(`host-${name}`) ?? element("hosts").appendChild(hostCard(name));
   const [host, replica] = [status.hosts[name], status.replicas[name]];
+  showButtons(card, HOST_FAULTS, status.faults.filter((fault) => fault.host === name));
   const about = card.querySelector(".replica");
   if (replica) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";

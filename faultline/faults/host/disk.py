@@ -4,6 +4,7 @@
 
     make BYTES    check that the data fit; make and mount an image, unless there is one
     mount         mount the image
+    check         fail unless it is mounted, and has all data
     move BYTES    move the data to an image of this size; with 0 back to the machine's disk
     remove        unmount the image, and wait until its device is free
 
@@ -61,6 +62,10 @@ class Disk:
             raise OSError(f"{self.point} has another disk than {self.image}: unmount that yourself")
         return device
 
+    def check(self) -> None:
+        if not (self.device() and all((self.folder / name).is_symlink() for name in DATA)):
+            raise OSError("its data are not on a disk of its own: fab provision")
+
     def make(self, size: int) -> None:
         there = [f"{self.folder / name}/" for name in DATA if (self.folder / name).exists()]
         used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
@@ -100,7 +105,7 @@ class Disk:
         if self.device():
             run("umount", "--lazy", self.point)
         # This also unmounts it in the mount namespaces of other hosts' programs.
-        with suppress(FileNotFoundError):
+        with suppress(FileNotFoundError, NotADirectoryError):
             self.point.rmdir()
 
     def move(self, size: int) -> None:
@@ -148,6 +153,7 @@ class Disk:
         sync(self.folder)
         self._clear(self._aside)
         self.unmount()
+        self.point.symlink_to(".")  # programs may have stored their folder's path without links
         self.copy.unlink(missing_ok=True)
         self.image.unlink(missing_ok=True)
 
@@ -162,6 +168,8 @@ class Disk:
 
     def _attach(self) -> None:
         if not self.device():
+            if self.point.is_symlink():
+                self.point.unlink()
             self.point.mkdir(exist_ok=True)
             # If the image still has a device, `mount` takes that one: so it is never mounted twice.
             run("mount", "-t", "ext4", "-o", OPTIONS, self.image, self.point)

@@ -18,8 +18,7 @@ TRIES = 20
 
 
 def fill(disk: Disk) -> None:
-    if not disk.device():
-        raise OSError("its disk is not mounted: fab provision")
+    disk.check()
     with (disk.point / "filler").open("ab") as file:
         for _ in range(TRIES):
             try:

@@ -24,8 +24,6 @@ from pathlib import Path
 from typing import TypedDict
 from zlib import crc32
 
-from .disk import sync
-
 #: An INIT that leaves the folder empty gets this file, or it would run again.
 INITIALIZED = ".initialized"
 
@@ -66,7 +64,7 @@ def main(state: str, archive: str, *words: str) -> int:
         sys.stderr.write("init is new, and runs only in an empty folder: restart --empty\n")
     record["unfinished"] = False
     if is_first or record != json.loads(path.read_bytes()):
-        _sync()
+        _sync_all()
     _save(path, record)
     os.utime(state, (time.time(),) * 2)
     return 0
@@ -132,13 +130,19 @@ def _run(init: list[str]) -> str:
     return f"ended with exit code {code}" if code else ""
 
 
-def _sync() -> None:
+def _sync_all() -> None:
     """Have all files on disk before the record says so: a power cut would leave them empty."""
     for folder, _, names in os.walk("."):
         for path in (Path(folder, name) for name in (*names, ".")):
             if (path.is_file() or path.is_dir()) and not path.is_symlink():
                 with suppress(PermissionError):
-                    sync(path)
+                    _fsync(path)
+
+
+def _fsync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    os.fsync(descriptor)
+    os.close(descriptor)
 
 
 def _save(path: Path, record: Record) -> None:
@@ -151,7 +155,7 @@ def _save(path: Path, record: Record) -> None:
         file.flush()
         os.fsync(file)
     new.replace(path)
-    sync(path.parent)
+    _fsync(path.parent)
     os.utime(path.parent, (0, 0))  # the program has not begun
 
 

@@ -51,12 +51,9 @@ class _OnHosts(LastingInjection):
         self.id = kind.id(secrets.token_hex(3))
 
     def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
-        check = f"mountpoint -q {target.folder}/disk || {{ echo '{NO_DISK}' >&2; exit 1; }}"
+        check = target.tool("faults.host.disk", "check", target.folder)
         order = super().order(target, commands, seconds)
         return replace(order, id=self.id, target=self.id, before=check)
-
-
-NO_DISK = "it has no disk of its own that is mounted: fab provision"
 
 
 def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
