@@ -102,6 +102,11 @@ def test_a_damaged_append_only_file_is_set_aside_and_filled_again(
         damage(lambda content: content[:-3])
         poll(filled)
         assert not list(data.glob("*.damaged-*"))
+        # If a power cut has left zeros there, and half a checkpoint; expect the same
+        (data / "temp-1.rdb").touch()
+        damage(lambda content: content[:-3] + bytes(100_000))
+        poll(filled)
+        assert not (data / "temp-1.rdb").exists()
         # If something else stands in its middle; expect `provision` to keep the file under another
         # name, and the peer to fill the replica
         damage(lambda content: content.replace(b"\r\n*", b"\r\nx", 1))

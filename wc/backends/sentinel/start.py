@@ -24,6 +24,7 @@ from typing import Any
 import redis
 
 from wc.backends.redis.replica import options
+from wc.backends.redis.start import mend
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.setup import USER, Setup, say
 from wc.core import atomic_file, host_program
@@ -179,6 +180,7 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     path = setup.work / f"{program}.conf"
     provisioned = (setup.etc / path.name).read_text()
     if program == "redis":
+        mend(setup.data)
         primary = choose_primary(setup, secret)
         say("is the primary" if primary is None else f"is a replica of {primary.name}")
         text = redis_text(provisioned, secret, primary)
