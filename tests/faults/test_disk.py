@@ -120,7 +120,7 @@ def test_a_cut_that_is_killed_leaves_a_whole_disk(cluster: TestCluster, tmp_path
     folder = cluster.folder("h1")
     write(file(cluster, "h1", "log"), b"kept" * 100_000)
     power = f"{folder}/env/bin/python -I -m faults.host.power"
-    cluster.connector("h1").run(f"{power} freeze {folder}")
+    cluster.connector("h1").run(f"{power} freeze {folder} 0")
     killed_in_copy(f"{power} cut {folder}", tmp_path)
     assert not file(cluster, "h1", "log").exists()
     cluster.connector("h1").run(f"{power} on {folder} node")
@@ -135,6 +135,7 @@ def test_another_mount_in_the_place_of_the_disk_is_left_alone(cluster: TestClust
         (point / "theirs").touch()
         for command in ("power-cut", "fill-disk"):
             assert "has another disk" in cluster.fab(command, code=1).stderr
+        assert cluster.json("power-cut", "--all", code=1)["killed"] == []
         assert os.listdir(point) == ["theirs"]
         assert cluster.all_run("h1")
     finally:

@@ -1,6 +1,6 @@
 """Cut this host's power, and bring it back. Runs as root.
 
-    python -m faults.host.power freeze FOLDER       # stop all its processes; a cut is then due
+    python -m faults.host.power freeze FOLDER TIME  # stop all its processes; a cut is then due
     python -m faults.host.power cut FOLDER          # kill them, and drop what is not synced
     python -m faults.host.power on FOLDER NAME...   # do a cut that is due, and start these programs
 
@@ -25,16 +25,23 @@ from .disk import Disk, opened, run
 from .family import Family, Member
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
+#: Most seconds until the moment of a cut: this host's clock may be wrong.
+LONGEST_WAIT = 2.0
 #: Seconds after which a disk that is still being written is given up.
 QUIET_SECONDS = 60.0
 #: The columns of a device's `stat` with its writes, requests in flight, and discards.
 WRITES, IN_FLIGHT, DISCARDS = 4, 8, 11
 
 
-def freeze(data: str) -> None:
+def freeze(data: str, moment: str) -> None:
+    """`moment` is in seconds since the epoch."""
     names, host = supervised.names(data), _processes(data)
     Path(data, DONE).unlink(missing_ok=True)
     Path(data, DUE).touch()
+    members = host.members()
+    time.sleep(min(max(0.0, float(moment) - time.time()), LONGEST_WAIT))
+    for member in members:
+        member.send(signal.SIGSTOP)
     host.pause()
     for name in names:
         halt.begin(data, name)  # its SIGTERM stays pending

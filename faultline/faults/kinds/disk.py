@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import time
 from dataclasses import replace
 from random import Random
 from typing import cast
@@ -51,9 +52,12 @@ class _OnHosts(LastingInjection):
         self.id = kind.id(secrets.token_hex(3))
 
     def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
-        check = target.tool("faults.host.disk", "check", target.folder)
         order = super().order(target, commands, seconds)
-        return replace(order, id=self.id, target=self.id, before=check)
+        return replace(order, id=self.id, target=self.id, before=_check(target))
+
+
+def _check(target: Target) -> str:
+    return target.tool("faults.host.disk", "check", target.folder)
 
 
 def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
@@ -78,11 +82,19 @@ def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
 
 
 def power_cut(request: Request) -> Result[PowerCut]:
-    """Stop all hosts before the first dies, so that none acts on the death of another."""
+    """Stop all hosts at one moment, and only then kill: so none acts on the death of another."""
     with _OnHosts(request, POWER_CUT) as fault:
         answer = cast("PowerCut", fault.answer)
         answer["killed"], answer["shortened"] = [], {}
-        commands = {target: _commands(target) for target in fault.targets}
+        moment = 0.0
+        if len(fault.targets) > 1 and not request.dry_run:
+            asked = time.time()
+            fault.each(lambda to, target: to.run(_check(target)), fault.targets)
+            if fault.errors:
+                fault.say("no host has lost power")
+                return cast("Result[PowerCut]", fault.result())
+            moment = time.time() + 2 * (time.time() - asked) + 0.05  # all have the order by then
+        commands = {target: _commands(target, moment) for target in fault.targets}
         if lasts := request.for_ is not None:
             fault.begin(commands)
         elif request.dry_run:
@@ -107,9 +119,9 @@ def _power(target: Target, verb: str, *words: str) -> str:
     return target.tool("faults.host.power", verb, target.folder, *words)
 
 
-def _commands(target: Target) -> FaultCommands:
+def _commands(target: Target, moment: float) -> FaultCommands:
     on = _power(target, "on", *program_names(target.inventory, target.host))
-    return FaultCommands("without power", _power(target, "freeze"), heal=on)
+    return FaultCommands("without power", _power(target, "freeze", f"{moment:.3f}"), heal=on)
 
 
 def _cut(connector: Connector, target: Target) -> tuple[dict[str, int], dict[str, int]]:
