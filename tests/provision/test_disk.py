@@ -6,11 +6,13 @@ import os
 import subprocess
 from pathlib import Path
 
+import psutil
 import pytest
 
 from provision.host import namespaces
 from tests.disks import devices, give_disks, killed_in_copy
-from tests.netns import TestCluster, netns_cluster
+from tests.faults.test_family import lives
+from tests.netns import TestCluster, netns_cluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 
@@ -49,6 +51,17 @@ def test_counts_outlast_each_move(tmp_path: Path) -> None:
         large.unlink()
         provision_keeps_all()
         assert (folder / "disk.img").stat().st_size == 64 << 20
+
+        # If the checkpoint of a killed Redis is still being written at a power cut.
+        redis(cluster, "config", "set", "rdb-key-save-delay", "600000000")
+        redis(cluster, "bgsave", "schedule")
+        server = psutil.Process(cluster.programs("h1")["redis"])
+        poll(server.children)
+        (checkpoint,) = server.children()
+        cluster.fab("kill-redis")
+        cluster.fab("power-cut")
+        assert not lives(checkpoint)
+        poll(lambda: cluster.all_run("h1"))
 
         # If the machine reboots.
         namespaces.remove(cluster.inventory)

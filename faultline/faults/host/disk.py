@@ -47,6 +47,7 @@ class Disk:
     def lock(self) -> Iterator[None]:
         with opened(self.folder) as folder:
             fcntl.flock(folder, fcntl.LOCK_EX)
+            os.set_inheritable(folder, True)  # a `cp` that outlives this process keeps the lock
             yield
 
     def device(self) -> Path | None:
@@ -125,9 +126,7 @@ class Disk:
         deadline = time.monotonic() + RELEASE_SECONDS
         while used := [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]:
             if time.monotonic() > deadline:
-                raise OSError(
-                    f"a process has a file of /dev/{used[0]} open, or works there: end it"
-                )
+                raise OSError(f"a process uses it, which `fuser -vm /dev/{used[0]}` names")
             time.sleep(0.02)
 
     def _move_in(self) -> None:
@@ -189,7 +188,9 @@ class Disk:
 
 def run(*words: str | Path) -> str:
     """Return a program's output. Raises OSError with its message."""
-    done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
+    done = subprocess.run(
+        words, capture_output=True, text=True, errors="replace", check=False, close_fds=False
+    )
     if done.returncode:
         raise OSError(done.stderr.strip()[:500] or f"{words[0]}: exit code {done.returncode}")
     return done.stdout

@@ -17,6 +17,7 @@ import re
 import signal
 import sys
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -105,8 +106,8 @@ def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
     # While this is open, the file system is only taken out of sight, and does not write its cache.
     with opened(disk.point) as old:
         disk.unmount()
-        for command in _commands(data, os.fstat(old).st_dev):
-            Family(command, with_top=True).kill()
+        for other in _others(data, os.stat("redis", dir_fd=old)):
+            Family(other, with_top=True).kill()
         deadline, copied = time.monotonic() + QUIET_SECONDS, None
         while (counts := _counts(device)) != copied or counts[1]:
             if time.monotonic() > deadline:
@@ -125,18 +126,29 @@ def _counts(device: Path) -> list[int]:
     return [int(columns[number]) for number in (WRITES, IN_FLIGHT, DISCARDS)]
 
 
-def _commands(data: str, device: int) -> list[Member]:
-    """Return the word count's other processes: commands that run on this host without supervisord,
-    and workers of this machine's other hosts that have a file of this disk open."""
+def _others(data: str, redis: os.stat_result) -> list[Member]:
+    """Return the word count's processes that can write the disk, and are not supervisord's.
+
+    These are commands on this host, the checkpoint of a Redis that was killed, and workers of this
+    machine's other hosts that have a file there open. `redis` is the status of Redis' folder.
+    """
     config = re.compile(rf"\0({re.escape(os.path.dirname(data))}/[^/]+)/etc/wc\.json\0")
     found = []
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             named = config.search(os.fsdecode((process / "cmdline").read_bytes()))
-            files = (file.stat().st_dev for file in (process / "fd").iterdir())
-            if named and (named[1] == data or device in files):
+            is_redis = 0 != process.stat().st_uid == redis.st_uid
+            if (named and named[1] == data) or (
+                (named or is_redis) and redis.st_dev in _devices(process)
+            ):
                 found.append(family.look(process.name))
     return [member for member in found if member]
+
+
+def _devices(process: Path) -> Iterator[int]:
+    for file in (process / "cwd", *(process / "fd").iterdir()):
+        with suppress(OSError):  # it was closed
+            yield file.stat().st_dev
 
 
 def _sizes(folder: int) -> dict[str, int]:

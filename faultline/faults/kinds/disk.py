@@ -25,6 +25,8 @@ from provision.result import Result
 
 #: Time limit of a cut, which copies all of a disk's data, seconds.
 CUT_SECONDS = 600.0
+#: A host ends a cut without --for after so many seconds, if the controller has died.
+ONCE_SECONDS = 20.0
 #: The number of files that a line names.
 SHOWN = 3
 
@@ -82,37 +84,62 @@ def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
 
 
 def power_cut(request: Request) -> Result[PowerCut]:
-    """Stop all hosts at one moment, and only then kill: so none acts on the death of another."""
-    with _OnHosts(request, POWER_CUT) as fault:
-        answer = cast("PowerCut", fault.answer)
-        answer["killed"], answer["shortened"] = [], {}
-        moment = 0.0
-        if len(fault.targets) > 1 and not request.dry_run:
-            asked = time.time()
-            fault.each(lambda to, target: to.run(_check(target)), fault.targets)
-            if fault.errors:
-                fault.say("no host has lost power")
-                return cast("Result[PowerCut]", fault.result())
-            moment = time.time() + 2 * (time.time() - asked) + 0.05  # all have the order by then
-        commands = {target: _commands(target, moment) for target in fault.targets}
-        if lasts := request.for_ is not None:
-            fault.begin(commands)
-        elif request.dry_run:
-            fault.say(f"{', '.join(t.label for t in commands)}: would lose power, and start again")
+    with _PowerCut(request) as fault:
+        lasts = request.for_ is not None
+        if request.dry_run and not lasts:
+            fault.say(f"{', '.join(t.label for t in fault.targets)}: would lose power, and start")
+        elif (moment := fault.moment()) is not None:
+            try:
+                fault.cut(moment, lasts=lasts)
+            except KeyboardInterrupt:
+                fault.power_on(fault.targets)
+                raise
+        return cast("Result[PowerCut]", fault.finish())
+
+
+class _PowerCut(_OnHosts):
+    """All hosts stop at one moment, and only then die: so none acts on the death of another."""
+
+    def __init__(self, request: Request) -> None:
+        super().__init__(request, POWER_CUT)
+        self._answer = cast("PowerCut", self.answer)
+        self._answer["killed"], self._answer["shortened"] = [], {}
+
+    def moment(self) -> float | None:
+        """Return a time by which all hosts can have their order; None if one refuses."""
+        if len(self.targets) == 1 or self.answer["dry_run"]:
+            return 0.0
+        asked = time.time()
+        self.each(lambda to, target: to.run(_check(target)), self.targets)
+        if self.errors:
+            self.say("no host has lost power")
+            return None
+        return time.time() + 2 * (time.time() - asked) + 0.05
+
+    def cut(self, moment: float, *, lasts: bool) -> None:
+        commands = {target: _commands(target, moment) for target in self.targets}
+        if lasts:
+            self.begin(commands)
         else:
-            orders = {one: fault.order(one, commands[one], fault.seconds) for one in commands}
-            fault.begun = fault.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
-        cuts = fault.each(_cut, fault.begun)
+            orders = {one: self.order(one, commands[one], ONCE_SECONDS) for one in commands}
+            self.begun = self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
+        cuts = self.each(_cut, self.begun)
         for target, (killed, shortened) in cuts.items():
             name = target.host.name
-            answer["killed"] += [Hit(host=name, target=n, pid=pid) for n, pid in killed.items()]
-            answer["shortened"][name] = shortened
-            fault.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {_losses(shortened)}")
-        over = [target for target in fault.begun if not lasts or target not in cuts]
-        for target in fault.each(lambda to, t: remote.end(to, t.folder, [fault.id]), over):
-            fault.say(f"{target.label}: has power again, and its programs start")
-            del fault.begun[target]
-        return cast("Result[PowerCut]", fault.finish())
+            self._answer["killed"] += [Hit(host=name, target=n, pid=p) for n, p in killed.items()]
+            self._answer["shortened"][name] = shortened
+            self.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {_losses(shortened)}")
+        self.power_on([target for target in self.begun if not lasts or target not in cuts])
+
+    def power_on(self, targets: list[Target]) -> None:
+        hosts = [target.host for target in targets]
+        endings = remote.end_matching(self.hosts, hosts, lambda fault: fault["id"] == self.id)
+        for name, ending in self.succeeded(endings).items():
+            if any(fault["fault"] == self.kind.name for fault in ending.left):
+                self.say(f"{name}: stays off, by an earlier power cut: fab power-on")
+            else:
+                self.say(f"{name}: has power again, and its programs start")
+        self.begun = {one: self.begun[one] for one in self.begun if one not in targets}
 
 
 def _power(target: Target, verb: str, *words: str) -> str:
