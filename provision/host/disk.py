@@ -12,7 +12,7 @@ from provision.build.cache import PACKAGES
 from provision.host import server_commands
 from provision.host.actions import Action, Command, PreconditionError
 from provision.host.facts import Facts
-from provision.host.supervisord.supervision import RELOAD, terminate
+from provision.host.supervisord.supervision import RELOAD, faults_program, terminate
 from provision.inventory.model import Host, Inventory
 from provision.output import sudo_command
 
@@ -42,7 +42,7 @@ def command(reason: str, inventory: Inventory, host: Host, verb: str, *sizes: in
 
 
 def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
-    """Mount an image that is there, before any step looks for the host's data."""
+    """Mount an image that is there, before any step looks for the host's data; end power cuts."""
     if inventory.cluster.disk and "loop" not in facts.disk:
         raise PreconditionError(
             "[cluster] disk needs loop devices, and there is no /dev/loop-control: try `modprobe"
@@ -52,6 +52,9 @@ def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
         # Programs that could not start without it wait ever longer between their tries.
         notify = (RELOAD,) if facts.programs else ()
         yield replace(command("mount its disk", inventory, host, "mount"), notify=notify)
+    cuts = sorted(word for word in facts.disk if word.startswith("power-cut-"))
+    if cuts and facts.programs is not None:  # otherwise they end with the faults left behind
+        yield Command("give it power again", faults_program(inventory.folder(host), "heal", *cuts))
 
 
 def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:

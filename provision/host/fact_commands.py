@@ -163,13 +163,14 @@ def disk_script(folder: str) -> str:
     """Return a script that prints words about a host's own disk.
 
     `loop`: the kernel has loop devices. `image`, and its size: there is one. `mounted`: it is.
-    `linked`: it holds all data.
+    `linked`: it holds all data. Last come the IDs of the power cuts in force.
     """
     links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
     return (
         f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
         f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
-        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
+        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked;"
+        f" ls {folder}/run/faults | sed -n 's/^\\(power-cut-.*\\)\\.json$/\\1/p'"
     )
 
 

@@ -113,7 +113,12 @@ def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
             if time.monotonic() > deadline:
                 raise OSError(f"a process that is not the host's keeps writing to {disk.point}")
             copied = counts if not counts[1] else None
-            run("cp", "--sparse=always", disk.image, disk.copy)
+            try:
+                run("cp", "--sparse=always", disk.image, disk.copy)
+            except OSError as error:
+                raise OSError(
+                    f"{error}: a cut needs room for a copy; this one lost nothing"
+                ) from None
         disk.take_copy()
         disk.mount()
         with opened(disk.point) as new:
@@ -138,9 +143,8 @@ def _others(data: str, redis: os.stat_result) -> list[Member]:
         with suppress(OSError):
             named = config.search(os.fsdecode((process / "cmdline").read_bytes()))
             is_redis = 0 != process.stat().st_uid == redis.st_uid
-            if (named and named[1] == data) or (
-                (named or is_redis) and redis.st_dev in _devices(process)
-            ):
+            uses_disk = (named or is_redis) and redis.st_dev in _devices(process)
+            if uses_disk or (named and named[1] == data):
                 found.append(family.look(process.name))
     return [member for member in found if member]
 

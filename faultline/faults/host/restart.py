@@ -13,10 +13,12 @@ import subprocess
 import sys
 from glob import glob
 
-from . import halt, supervised
+from . import engine, halt, supervised
 
 
 def main(data: str, *words: str) -> int:
+    if any(one.fault == engine.POWER_CUT for one in engine.records_of(data).all()):
+        raise OSError("it has no power: fab power-on")
     names = [word for word in words if word != "--empty"]
     for name in names:
         halt.begin(data, name)

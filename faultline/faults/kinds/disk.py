@@ -158,7 +158,7 @@ def _cut(connector: Connector, target: Target) -> tuple[dict[str, int], dict[str
 
 def _losses(shortened: dict[str, int]) -> str:
     if not shortened:
-        return "unsynced writes are gone, but no file has become shorter"
+        return "no file has become shorter"
     paths = sorted(shortened, key=lambda path: -shortened[path])
     named = ", ".join(f"{shortened[path]:,} bytes of {path!r}" for path in paths[:SHOWN])
-    return f"lost {named}" + f", and the ends of {len(paths) - SHOWN} more" * (len(paths) > SHOWN)
+    return f"lost {named}" + f", and bytes of {len(paths) - SHOWN} more" * (len(paths) > SHOWN)
