@@ -21,7 +21,7 @@ from contextlib import suppress
 from . import clock
 
 #: The most packets that wait on a host. Further ones pass at once; netem drops them.
-LIMIT = 100_000
+LIMIT = 50_000
 #: Queue numbers, far from the low ones that people write into their rules.
 NUMBERS = range(1 << 15, 1 << 16)
 #: The most packets that are read, or let go, before the other has its turn.
