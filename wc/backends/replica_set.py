@@ -24,6 +24,9 @@ T = TypeVar("T")
 
 #: Grace period after the first answer: GRACE_SECONDS, plus GRACE_TIMES the time of that answer.
 GRACE_SECONDS, GRACE_TIMES = 0.5, 3.0
+#: Drivers and repair wait so many round trips longer: else they would never hear a distant replica.
+#: Workers do not, as repair brings it what it misses.
+GRACE_ROUND_TRIPS = 10
 #: Seconds between two checks of all replicas in the background.
 WATCH_SECONDS = 1.0
 
@@ -38,6 +41,7 @@ class ReplicaSet:
         self._jobs = config.jobs
         self._pool = ThreadPoolExecutor(max(1, 4 * len(self.all)), thread_name_prefix="replica")
         self._ended = threading.Event()
+        self._grace_trips = 0 if user == "worker" else GRACE_ROUND_TRIPS
 
     def watch(self, process: str) -> None:
         """Check all replicas periodically in the background, and write the error counts to a file.
@@ -84,7 +88,8 @@ class ReplicaSet:
             answer = _attempt(replicas[0], work)
             return {} if answer is None else {replicas[0].name: answer[0]}
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
-        for late in _in_time(calls):
+        longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
+        for late in _in_time(calls, GRACE_SECONDS + self._grace_trips * longest):
             calls.pop(late).mark_slow()
         answers = {replica.name: future.result() for future, replica in calls.items()}
         return {name: answer[0] for name, answer in answers.items() if answer is not None}
@@ -96,7 +101,9 @@ class ReplicaSet:
             replica.close()
 
 
-def _in_time(calls: Iterable[Future[tuple[T] | None]]) -> set[Future[tuple[T] | None]]:
+def _in_time(
+    calls: Iterable[Future[tuple[T] | None]], grace: float
+) -> set[Future[tuple[T] | None]]:
     """Wait for the calls; return those that exceeded the grace period."""
     started = time.monotonic()
     waiting = set(calls)
@@ -104,7 +111,7 @@ def _in_time(calls: Iterable[Future[tuple[T] | None]]) -> set[Future[tuple[T] | 
         done, waiting = wait(waiting, return_when=FIRST_COMPLETED)
         if any(future.exception() or future.result() is not None for future in done):
             took = time.monotonic() - started
-            return wait(waiting, GRACE_SECONDS + GRACE_TIMES * took)[1]
+            return wait(waiting, grace + GRACE_TIMES * took)[1]
     return waiting
 
 

@@ -111,6 +111,7 @@ class Replica:
         self._may_load = user == "driver"
         self._breaker = Breaker(self.write_error, name, self.longest_pause)
         self._refusal, self._refused_at = "", 0.0
+        self._round_trips = (0.0, 0.0)  # of the last two checks or probes, seconds
         self.errors = ErrorCounts()
         #: For backends and administration only; others use ``job``, ``queue`` and ``registry``.
         self.client = GuardedRedis(self._guard, pools(ANSWER_SECONDS))
@@ -185,12 +186,16 @@ class Replica:
         """Open the breaker, because the replica is slow to answer."""
         self._breaker.failed("is slow to answer")
 
+    def round_trip_seconds(self) -> float:
+        """Return the time of a small call; 0 at first. A single late answer does not count."""
+        return min(self._round_trips)
+
     def check(self) -> None:
         """Ping an available replica, so that a failure is found before work meets it."""
         if not self._breaker.closed:
             return
         try:
-            self._watched.ping()
+            self._timed(self._watched.ping)
         except _NO_ANSWER as error:
             self.errors.add(error, text_of(error))
             self._breaker.failed(text_of(error))
@@ -207,10 +212,15 @@ class Replica:
         keys = JobKeys("probe")
         names = [keys.tasks(""), keys.started(""), keys.copies("")]
         try:
-            self.client.unguarded.fcall("wc_drop", len(names), *names)
+            self._timed(lambda: self.client.unguarded.fcall("wc_drop", len(names), *names))
         except (redis.RedisError, OSError) as error:
             return "" if functions.is_missing(error) else text_of(error)
         return ""
+
+    def _timed(self, call: Callable[[], object]) -> None:
+        began = time.monotonic()
+        call()
+        self._round_trips = self._round_trips[1], time.monotonic() - began
 
     def _guard(self, round_trip: Callable[[], T]) -> T:
         if reason := self._breaker.reason:
