@@ -71,16 +71,18 @@ def replicas(lab: LabCluster) -> Arms:
 @experiment("Lab 5", "time of a commit, ms")
 def delays(lab: LabCluster) -> Arms:
     """Does a commit take longer if the links between the hosts are slow?"""
-    # The mode, the worker's host, and the round trips of a commit. The first primary is on h1.
+    # The mode, if the worker is on the primary's host, and the round trips of a commit.
     places = {
-        "crdt": ("crdt", "h2", 1),
-        "wait, on the primary's host": ("wait", "h1", 1),
-        "wait, on another host": ("wait", "h2", 2),
+        "crdt": ("crdt", False, 1),
+        "wait, on the primary's host": ("wait", True, 1),
+        "wait, on another host": ("wait", False, 2),
     }
     one_way = lab.choose((50,), (1, 10, 50))
 
-    def commit(mode: str, host: str, ms: float) -> float:
+    def commit(mode: str, on_primary: bool, ms: float) -> float:
         lab.cluster(redis={"replication": mode})
+        roles = {server["host"]: server["role"] for server in lab.fab("status")["servers"]}
+        host = max(("h1", "h2", "h3"), key=lambda h: (roles.get(h) == "primary") == on_primary)
         fault = f"partition --groups h1|h2|h3 --delay {ms:g}ms"
         with lab.broken(fault, "heal") if ms else nullcontext():
             return lab.commit_ms(host)
@@ -89,6 +91,7 @@ def delays(lab: LabCluster) -> Arms:
         "In crdt mode a worker writes to all replicas at once and waits for those that answer: one"
         " round trip, twice the delay. In wait mode the primary waits one round trip for a replica,"
         " and a worker on another host needs one more to the primary.",
+        # 1 ms is for the processes that wake up on the way.
         lambda medians: {
             f"{name}, {ms:g} ms": figure(
                 2 * trips * ms, 2 * trips * ms + medians[f"{name}, 0 ms"] + 1
@@ -98,8 +101,8 @@ def delays(lab: LabCluster) -> Arms:
         },
     )
     return [
-        {f"{name}, {ms:g} ms": partial(commit, mode, host, ms) for ms in (0, *one_way)}
-        for name, (mode, host, _) in places.items()
+        {f"{name}, {ms:g} ms": partial(commit, mode, on_primary, ms) for ms in (0, *one_way)}
+        for name, (mode, on_primary, _) in places.items()
     ]
 
 
