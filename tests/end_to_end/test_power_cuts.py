@@ -22,14 +22,28 @@ from tests.disks import give_disks
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import JOB_SECONDS, count_of, same, stopped, workers
 from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll
+from wc.counts.delta import pack
 from wc.jobs import manifest_file
 from wc.jobs.folder import JobFolder
+from wc.replication.delta_archive import Archive
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 
 CUTS = 30
 HOSTS = ("h1", "h2", "h3")
 PHASES = ("start", "counting", "compaction", "retraction")
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
+    with netns_cluster(
+        tmp_path_factory.mktemp("power"),
+        workers={"per_host": 1, "lease_seconds": 1},
+        redis={"checkpoint_seconds": 1, "compact_after": 0},
+    ) as found:
+        give_disks(found, "128MiB")
+        found.fab("provision")
+        yield found
 
 
 class PowerCuts:
@@ -129,33 +143,37 @@ def count_under_cuts(cluster: TestCluster, cuts: PowerCuts, job: str, text: Corp
     require_valid(cluster, job, others)
 
 
-def test_counts_are_exact_after_power_cuts_and_a_full_disk(tmp_path: Path, bible: Corpus) -> None:
-    with netns_cluster(
-        tmp_path,
-        workers={"per_host": 1, "lease_seconds": 1},
-        redis={"checkpoint_seconds": 1, "compact_after": 0},
-    ) as cluster:
-        give_disks(cluster, "128MiB")
-        cluster.fab("provision")
-        # If jobs lose power; expect each command to succeed, at once or when it is repeated
-        cuts = PowerCuts(cluster)
-        for job in (f"job-{number}" for number in count()):
-            count_under_cuts(cluster, cuts, job, bible)
-            if cuts.done.total() >= CUTS and len(cuts.done) == 2 * len(PHASES):
-                break
-            cluster.fab("delete-job", "--job", job)
-        # Given a job that is counted while all disks are full
-        cluster.fab("wait-ready")
-        retracted, *others = bible.files
-        retract = ("retract", "--job", "full", "--input", str(retracted))
-        with stopped(workers(cluster)):
-            cluster.fab("start-job", "--name", "full", "--input", bible.glob, "--no-wait")
-            cluster.fab("fill-disk", "--all", "--for", "10m")
-        # Expect it to wait for room, and a change to be refused
-        poll(lambda: "is full" in cluster.fab("top", "--job", "full").stdout)
-        poll(lambda: count_of(cluster.json("top", "--job", "full", "--limit", "0")) == bible.counts)
-        assert "No space left on device" in cluster.fab(*retract, code=2).stderr
-        # If there is room again; expect both to succeed
-        cluster.fab("fill-disk", "--off")
-        cluster.fab(*retract)
-        require_valid(cluster, "full", others)
+def test_counts_are_exact_after_power_cuts_and_a_full_disk(
+    cluster: TestCluster, bible: Corpus
+) -> None:
+    # If jobs lose power; expect each command to succeed, at once or when it is repeated
+    cuts = PowerCuts(cluster)
+    for job in (f"job-{number}" for number in count()):
+        count_under_cuts(cluster, cuts, job, bible)
+        if cuts.done.total() >= CUTS and len(cuts.done) == 2 * len(PHASES):
+            break
+        cluster.fab("delete-job", "--job", job)
+    # Given a job that is counted while all disks are full
+    cluster.fab("wait-ready")
+    retracted, *others = bible.files
+    retract = ("retract", "--job", "full", "--input", str(retracted))
+    with stopped(workers(cluster)):
+        cluster.fab("start-job", "--name", "full", "--input", bible.glob, "--no-wait")
+        cluster.fab("fill-disk", "--all", "--for", "10m")
+    # Expect it to wait for room, and a change to be refused
+    poll(lambda: "is full" in cluster.fab("top", "--job", "full").stdout)
+    poll(lambda: count_of(cluster.json("top", "--job", "full", "--limit", "0")) == bible.counts)
+    assert "No space left on device" in cluster.fab(*retract, code=2).stderr
+    # If there is room again; expect both to succeed
+    cluster.fab("fill-disk", "--off")
+    cluster.fab(*retract)
+    require_valid(cluster, "full", others)
+
+
+def test_an_archive_keeps_its_last_transaction(cluster: TestCluster) -> None:
+    """Given SQLite, whose transaction ends when its journal is removed."""
+    archive, deltas = Archive(cluster.folder("h1") / "jobs"), {1: pack({"a": 1}), 2: pack({"b": 2})}
+    for seq, delta in deltas.items():
+        archive.add("h1", [(seq, delta)])
+    cluster.fab("power-cut", "--host", "h1")
+    assert archive.get("h1", list(deltas)) == deltas

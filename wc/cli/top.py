@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from wc.backends.redis.result_store import ResultStore
-from wc.core.records import Words
+from wc.core.records import TopWords, Words
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import View
 
 
-def top(store: ResultStore, spec: JobSpec, limit: int) -> Words:
+def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
     """Return the ``limit`` most frequent words (0: all), by count and then by word, descending.
 
     They come from the published sorted set if it is up to date and holds enough words, or if the
@@ -23,7 +23,7 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> Words:
         view = View(spec.origins)
         view.refresh(store)
         words = view.tally.top(limit)
-    return with_state(words, spec, status) | {"digest": status.digest}
+    return {**with_state(words, spec, status), "digest": status.digest}
 
 
 def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> Words:

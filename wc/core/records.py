@@ -160,8 +160,7 @@ class RepairResult(TypedDict):
 
 class Words(TypedDict):
     """``words`` with their counts on the replica of ``host``. ``applied`` and ``total`` are numbers
-    of splits that are not retracted; total is None until all manifests are sealed. ``digest``: the
-    replica's, from host to controller."""
+    of splits that are not retracted; total is None until all manifests are sealed."""
 
     job: str
     complete: bool
@@ -169,6 +168,11 @@ class Words(TypedDict):
     total: int | None
     words: list[tuple[str, int]]
     host: NotRequired[str]
-    digest: NotRequired[str]
     tokenizer: NotRequired[str]
     repair: NotRequired[RepairResult]
+
+
+class TopWords(Words):
+    """The most frequent words, with the replica's ``digest``; earlier versions send none."""
+
+    digest: NotRequired[str]

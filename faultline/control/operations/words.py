@@ -14,7 +14,7 @@ from faultline.control.jobs.job_state import JobState, ask, job_state, latest
 from faultline.control.read_repair import Repair, repair_lines
 from provision.inventory.model import Host, Inventory
 from provision.result import Result, reasons
-from wc.core.records import Words
+from wc.core.records import TopWords, Words
 
 
 class Counts(Words):
@@ -61,16 +61,16 @@ def count(
     return _result(answer)
 
 
-def first_words(cluster: Cluster, job: str, limit: int) -> Words:
+def first_words(cluster: Cluster, job: str, limit: int) -> TopWords:
     """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD."""
     number = 0 if limit == options.EVERY_WORD else max(1, limit)  # to a host, 0 means all words
     answer = _top(cluster, job, number, cluster.inventory.replicas)
     return answer | {"words": answer["words"][:limit]}
 
 
-def _top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host], *more: str) -> Words:
+def _top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
     words = ("top", "--job", job, "--limit", str(limit), *more)
-    answer: Words = cluster.first(lambda host: cluster.ask(host, *words), hosts)
+    answer: TopWords = cluster.first(lambda host: cluster.ask(host, *words), hosts)
     return answer
 
 
@@ -92,11 +92,11 @@ def _state(cluster: Cluster, job: str) -> tuple[str, JobState | None]:
 
 
 def _joined(words: Words, state: JobState | None) -> Counts:
-    words.pop("digest", None)
+    own = {key: value for key, value in words.items() if key != "digest"}
     if state:
-        return cast(Counts, {**words, **state.figures()})
+        return cast(Counts, {**own, **state.figures()})
     unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
-    return cast(Counts, {**words, **unknown})
+    return cast(Counts, {**own, **unknown})
 
 
 def _result(answer: Counts) -> Result[Counts]:

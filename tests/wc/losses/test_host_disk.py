@@ -12,7 +12,7 @@ import pytest
 
 from faultline.control.jobs.job_state import job_state
 from tests.wc.driver.test_job import write_files
-from tests.wc.support.cluster import Cluster, kill
+from tests.wc.support.cluster import Cluster, eventually, kill
 from tests.wc.support.disk import no_room, record_syncs
 from wc.backends.modes import own_replica
 from wc.cli import follow, host_status
@@ -21,6 +21,8 @@ from wc.counts.delta import pack
 from wc.driver.job_loop import JobRun
 from wc.jobs import plan_progress, tombstones
 from wc.jobs.folder import JobFolder
+from wc.jobs.tasks import Tasks
+from wc.mapreduce.on_cluster import job_of
 from wc.replication import delta_archive
 
 pytestmark = pytest.mark.cluster
@@ -138,3 +140,23 @@ def test_a_job_says_that_it_waits_for_room(host: Cluster, monkeypatch: pytest.Mo
     facts = host_status.status(settings, own_replica(settings), "job")["job"]
     assert facts
     assert facts["troubles"] == troubles
+
+
+def test_tasks_stay_done_when_redis_loses_them_after_their_files_are_removed(
+    make_cluster: Callable[..., Cluster], tmp_path: Path
+) -> None:
+    # Given map tasks that are done, and whose folder is removed
+    cluster = make_cluster(nodes=1)
+    write_files(tmp_path / "in", 2, 10)
+    source = "def map(place, line): yield line, 1\ndef reduce(line, ones): yield sum(ones)"
+    tasks = Tasks("map", "app.py", source, {}, "lines", 1, f"{tmp_path}/tasks", f"{tmp_path}/out")
+    job_of(tasks, {}).make_folder()
+    cluster.start()
+    cluster.submit("job", f"{tmp_path}/in/*.txt", tasks=tasks)
+    assert cluster.wait("job")[0]["complete"]
+    tasks.remove_files()
+    # If Redis returns empty; expect the job to be complete again
+    cluster.nodes[0].kill_redis()
+    cluster.nodes[0].start_redis()
+    eventually(lambda: job_folder(cluster).earlier_outcome(0), "the job is reopened")
+    assert cluster.wait("job")[0]["complete"]

@@ -1,0 +1,27 @@
+"""A job's last words are those of its end, not those of a Redis that was set back since."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from faultline.control.jobs.job_progress import Progress
+from faultline.control.operations import jobs
+from provision.result import Listener
+
+
+@pytest.mark.parametrize("last", [{"digest": "end"}, {}])
+def test_words_of_an_earlier_state_are_passed_over(
+    monkeypatch: pytest.MonkeyPatch, last: dict[str, str]
+) -> None:
+    # Given a replica that is empty, then half filled, then whole or of an earlier version
+    answers = iter([{"digest": ""}, {"digest": "half"}, last | {"words": [("a", 2)]}])
+    monkeypatch.setattr(jobs, "first_words", lambda *_: {"host": "h1", **next(answers)})
+    monkeypatch.setattr(jobs, "RETRY_SECONDS", 0.0)
+    progress = Progress({"h1": {"phase": "done", "outcome": {"state": "end"}}})
+    cluster: Any = None
+    _, words = jobs.final_words(cluster, "job", lambda: progress, 1, listener := Listener())
+    # Expect its last answer, and one word of the wait
+    assert words["words"] == [("a", 2)]
+    assert listener.warnings == ["job job: waits for the driver of h1 to publish again"]
