@@ -97,7 +97,8 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
     empty. So the file is written while the old process still runs. {"kept": False} if Redis is
     down. Raises Unavailable on time-out.
     """
-    replica = own_server(config, "admin")
+    # One that starts meanwhile has nothing that is not on disk.
+    replica, was_up = own_server(config, "admin"), check(config)["ping"]
     try:
         if durability == "aof":
             replica.client.config_set("appendonly", "yes")
@@ -109,7 +110,7 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
         else:
             _save(replica)
     except Unavailable:
-        if check(config)["ping"]:
+        if was_up and check(config)["ping"]:
             raise
         return {"kept": False}
     return {"kept": True}
