@@ -8,10 +8,10 @@ from etcd3gw import Etcd3Client, exceptions
 def client(history, host):
     etcd = Etcd3Client(host.address, timeout=1)
     for value in history.values():
-        with history.write("x", value):
-            etcd.put("x", value)
         with history.read("x") as read:
             read.value = (etcd.get("x") or [None])[0]
+        with history.write("x", value):
+            etcd.put("x", value)
 
 
 def test_etcd_is_linearizable(faultline_cluster):

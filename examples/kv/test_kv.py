@@ -8,10 +8,10 @@ from urllib.request import Request, urlopen
 def client(history, host):
     url = f"http://{host.address}:7000/x"
     for value in history.values():
-        with history.write("x", value):
-            urlopen(Request(url, json.dumps(value).encode(), method="PUT"), timeout=2)
         with history.read("x") as read:
             read.value = json.load(urlopen(url, timeout=2))
+        with history.write("x", value):
+            urlopen(Request(url, json.dumps(value).encode(), method="PUT"), timeout=2)
 
 
 def test_no_write_is_lost(faultline_cluster):
