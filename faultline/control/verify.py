@@ -173,7 +173,9 @@ def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
     """Return True if all is counted and replicas catch up, as after a Redis came back empty, or
     if a stream counts its last files."""
     job = job_state(name, replies)
-    if job is None or job.silent or job.ended or job.needs_repair:
+    if job is None:  # every Redis has lost it, and the drivers are about to register it again
+        return all(reply["reachable"] for reply in replies.values())
+    if job.silent or job.ended or job.needs_repair:
         return False
     return job.state in {"converging", "publishing"} or bool(job.stream and job.stream["stopped"])
 

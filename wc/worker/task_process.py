@@ -13,6 +13,7 @@ import signal
 import sys
 import threading
 import traceback
+from contextlib import suppress
 from multiprocessing import parent_process
 from multiprocessing.connection import Connection
 
@@ -47,7 +48,8 @@ def run(job: Job, task: str | int, log: str, sender: Connection) -> None:
         if isinstance(error, CLEAR_ERRORS):
             sender.send([{}, str(error)])
         else:
-            traceback.print_exc()
+            with suppress(OSError):  # the error may be that the log's disk is full
+                traceback.print_exc()
             sender.send([{}, f"{printable(job.app_path)}: {type(error).__name__}: {error}"])
     finally:
         sys.stdout.flush()

@@ -7,9 +7,11 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
+from faultline.control import verify
 from faultline.control.jobs.job_state import job_state
 from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually, kill
@@ -142,14 +144,44 @@ def test_a_job_says_that_it_waits_for_room(host: Cluster, monkeypatch: pytest.Mo
     assert facts["troubles"] == troubles
 
 
+def map_tasks(folder: Path) -> Tasks:
+    source = "def map(place, line): yield line, 1\ndef reduce(line, ones): yield sum(ones)"
+    return Tasks("map", "app.py", source, {}, "lines", 1, f"{folder}/tasks", f"{folder}/out")
+
+
+def test_a_task_tells_its_error_though_its_log_has_no_room(
+    make_cluster: Callable[..., Cluster], tmp_path: Path
+) -> None:
+    cluster = make_cluster(nodes=1, max_deliveries=1)
+    write_files(tmp_path / "in", 1, 10)
+    cluster.submit("job", f"{tmp_path}/in/*.txt", tasks=map_tasks(tmp_path))  # without its folder
+    (job_folder(cluster).path / "task-h1.1.log").symlink_to("/dev/full")
+    cluster.start()
+    assert "No such file or directory" in cluster.wait("job")[0]["dead"]["h1/1"]["error"]
+
+
+def test_verify_waits_for_a_job_that_every_redis_has_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Given a replica that lacks the job twice, and then does not answer
+    lacks, down = (
+        {"reachable": True, "job": None},
+        {"reachable": False, "job": None, "error": "off"},
+    )
+    replies = iter([lacks, lacks, down])
+    monkeypatch.setattr(verify, "require", lambda *_: SimpleNamespace(name="job"))
+    monkeypatch.setattr(verify, "ask", lambda *_: {"h1": next(replies)})
+    monkeypatch.setattr(verify, "POLL_SECONDS", 0.0)
+    cluster: Any = SimpleNamespace(inventory=SimpleNamespace(replicas=[]))
+    # Expect only the last to be a reason to give up
+    assert verify.verify(cluster, "job", 1, print)["reason"] == "h1: off"
+
+
 def test_tasks_stay_done_when_redis_loses_them_after_their_files_are_removed(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     # Given map tasks that are done, and whose folder is removed
     cluster = make_cluster(nodes=1)
     write_files(tmp_path / "in", 2, 10)
-    source = "def map(place, line): yield line, 1\ndef reduce(line, ones): yield sum(ones)"
-    tasks = Tasks("map", "app.py", source, {}, "lines", 1, f"{tmp_path}/tasks", f"{tmp_path}/out")
+    tasks = map_tasks(tmp_path)
     job_of(tasks, {}).make_folder()
     cluster.start()
     cluster.submit("job", f"{tmp_path}/in/*.txt", tasks=tasks)
