@@ -105,9 +105,14 @@ def words_of(files: Iterable[Path]) -> Counter[str]:
 
 
 def require_valid(cluster: TestCluster, job: str, files: Iterable[Path]) -> None:
-    answer = cluster.json("start-job", "--name", job, "--top", "all")
-    assert same(count_of(answer), words_of(files))
-    assert cluster.json("verify", "--job", job)["verdict"] == "valid"
+    def is_valid() -> bool:
+        """A host that was slow to start may still be catching up."""
+        done = forked.run(cluster.command("verify", "--job", job, "--json"), CHECKOUT, JOB_SECONDS)
+        assert json.loads(done.stdout).get("verdict") != "invalid", done.stdout
+        return not done.returncode
+
+    poll(is_valid, JOB_SECONDS)
+    assert same(count_of(cluster.json("top", "--job", job, "--limit", "0")), words_of(files))
 
 
 def count_under_cuts(cluster: TestCluster, cuts: PowerCuts, job: str, text: Corpus) -> None:
@@ -159,9 +164,10 @@ def test_counts_are_exact_after_power_cuts_and_a_full_disk(
     retract = ("retract", "--job", "full", "--input", str(retracted))
     with stopped(workers(cluster)):
         cluster.fab("start-job", "--name", "full", "--input", bible.glob, "--no-wait")
-        cluster.fab("fill-disk", "--all", "--for", "10m")
-    # Expect it to wait for room, and a change to be refused
-    poll(lambda: "is full" in cluster.fab("top", "--job", "full").stdout)
+        # A checkpoint that is under way may make room again, by replacing the last one.
+        fill = ("fill-disk", "--all", "--for", "10m")
+        poll(lambda: cluster.fab(*fill) and "is full" in cluster.fab("top", "--job", "full").stdout)
+    # Expect all its words, and a change to be refused
     poll(lambda: count_of(cluster.json("top", "--job", "full", "--limit", "0")) == bible.counts)
     assert "No space left on device" in cluster.fab(*retract, code=2).stderr
     # If there is room again; expect both to succeed

@@ -122,15 +122,14 @@ def final_words(
     """Follow a job to its end, and return its most frequent words.
 
     A kill or a power cut may set a Redis back after the end, and its driver needs a moment to
-    notice. So the job is followed again until the words are those of the host's outcome.
+    notice. So the job is followed again until the words are those of an outcome.
     """
     warned = False
     while True:
         progress = follow_to_end()
-        words = first_words(cluster, job, top)
-        outcome = progress.outcomes.get(words["host"])
-        # A host of an earlier version sends no digest.
-        if not outcome or words.get("digest") in (None, outcome["state"]):
+        words = first_words(cluster, job, top, progress.outcomes)
+        states = {outcome["state"] for outcome in progress.outcomes.values()}
+        if not states or words.get("digest") in (None, *states):  # an earlier version sends none
             return progress, words
         if not warned:
             listener.warn(f"job {job}: waits for the driver of {words['host']} to publish again")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Any, NotRequired, cast
 
 from faultline.control import options
@@ -61,10 +61,12 @@ def count(
     return _result(answer)
 
 
-def first_words(cluster: Cluster, job: str, limit: int) -> TopWords:
-    """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD."""
+def first_words(cluster: Cluster, job: str, limit: int, best: Container[str] = ()) -> TopWords:
+    """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD. The hosts
+    named in ``best`` are asked first."""
+    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
     number = 0 if limit == options.EVERY_WORD else max(1, limit)  # to a host, 0 means all words
-    answer = _top(cluster, job, number, cluster.inventory.replicas)
+    answer = _top(cluster, job, number, hosts)
     return answer | {"words": answer["words"][:limit]}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -25,3 +26,12 @@ def test_words_of_an_earlier_state_are_passed_over(
     # Expect its last answer, and one word of the wait
     assert words["words"] == [("a", 2)]
     assert listener.warnings == ["job job: waits for the driver of h1 to publish again"]
+
+
+def test_a_host_that_was_away_at_the_end_is_asked_last() -> None:
+    cluster: Any = SimpleNamespace(
+        inventory=SimpleNamespace(replicas=[SimpleNamespace(name=name) for name in ("h1", "h2")]),
+        first=lambda _, hosts: {"host": hosts[0].name, "words": []},
+    )
+    progress = Progress({"h1": {"phase": "unreachable"}, "h2": {"outcome": {"state": "end"}}})
+    assert jobs.final_words(cluster, "job", lambda: progress, 1, Listener())[1]["host"] == "h2"
