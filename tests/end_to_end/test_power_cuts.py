@@ -40,6 +40,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
         tmp_path_factory.mktemp("power"),
         workers={"per_host": 1, "lease_seconds": 1},
         redis={"checkpoint_seconds": 1, "compact_after": 0},
+        repair={"interval_seconds": 0},  # a program less to start; drivers repair, too
     ) as found:
         give_disks(found, "128MiB")
         found.fab("provision")
@@ -63,7 +64,7 @@ class PowerCuts:
         The processes stand still from that moment on, because a cut takes longer than some phases.
         """
         host = self._random.choice(HOSTS)
-        hosts = HOSTS if 2 * self.done[phase, 3] < self.done[phase, 1] else (host,)
+        hosts = HOSTS if 3 * self.done[phase, 3] < self.done[phase, 1] else (host,)
         programs = [program for name in hosts for program in self._programs(name)]
         deadline = time.monotonic() + JOB_SECONDS
         while not (begun(host) or over(host)):
