@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import random
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -16,8 +17,11 @@ from selenium.webdriver.common.by import By
 
 import faultline
 from faultline.chaos import scenario
+from faultline.faults.host import filler
+from faultline.faults.host.disk import Disk
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
+from tests.machine import require_disks
 from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs"), pytest.mark.xdist_group("disk")]
@@ -164,6 +168,23 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(cluster: TestCluster) -> N
     assert cluster.json("fill-disk", "--off")["healed"]
     cluster.fab("power-cut", "--host", "h2")
     write(file(cluster, "h2", "large"), bytes(1 << 20))
+
+
+def test_the_last_block_is_filled_too(tmp_path: Path) -> None:
+    """Given free blocks in many places, of which the filler has to keep a list."""
+    require_disks()
+    disk, chance = Disk(str(tmp_path)), random.Random(1)
+    try:
+        disk.move(64 << 20)
+        for _ in range(100):
+            path = disk.point / f"jobs/{chance.randrange(12)}"
+            path.unlink(missing_ok=True)
+            write(path, bytes(chance.choice([1, 5000, 20_000])))
+            filler.fill(disk)
+            assert os.statvfs(disk.point).f_bavail == 0
+            filler.remove(disk)
+    finally:
+        disk.remove()
 
 
 def test_both_work_over_ssh(tmp_path: Path) -> None:

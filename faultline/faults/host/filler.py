@@ -13,14 +13,16 @@ import sys
 
 from .disk import Disk, sync
 
+#: The second takes a last block, for which the first would need another to list it.
+NAMES = ("filler", "filler.rest")
 #: Programs may free blocks meanwhile.
-TRIES = 20
+TRIES = 10
 
 
 def fill(disk: Disk) -> None:
     disk.check()
-    with (disk.point / "filler").open("ab") as file:
-        for _ in range(TRIES):
+    for name in NAMES * TRIES:
+        with (disk.point / name).open("ab") as file:
             try:
                 os.posix_fallocate(file.fileno(), 0, disk.image.stat().st_size)
             except OSError as error:
@@ -35,7 +37,8 @@ def fill(disk: Disk) -> None:
 def remove(disk: Disk) -> None:
     if disk.image.exists():
         disk.mount()
-        (disk.point / "filler").unlink(missing_ok=True)
+        for name in NAMES:
+            (disk.point / name).unlink(missing_ok=True)
         sync(disk.point)
 
 
