@@ -71,9 +71,11 @@ def test_unclaimable_splits_are_queued_again(damage: str, tmp_path: Path) -> Non
         for queue in (JobKeys(job).tasks(o) for job in ("job", "stream") for o in origins):
             eventually(lambda q=queue: client.xlen(q) >= 3, f"{queue} has splits")
             first = client.xrange(queue, count=1)[0][0].decode()
+            at_once = client.pipeline()  # otherwise the driver may mend between two commands
             for command in DAMAGES[damage]:
                 words = command.format(queue=queue, group=GROUP, first=first).split()
-                client.execute_command(*words)
+                at_once.execute_command(*words)
+            at_once.execute()
         sent = {o: int(client.hget(JobKeys("stream").manifest, f"{o}/high")) for o in origins}
         cluster.spawn(cluster.node("h1"), "worker")
         # Expect the job to end with all words, and the running stream to leave no gap
