@@ -184,3 +184,11 @@ def test_an_archive_keeps_its_last_transaction(cluster: TestCluster) -> None:
         archive.add("h1", [(seq, delta)])
     cluster.fab("power-cut", "--host", "h1")
     assert archive.get("h1", list(deltas)) == deltas
+
+
+def test_a_job_is_deleted_while_all_disks_are_full(cluster: TestCluster, bible: Corpus) -> None:
+    cluster.fab("wait-ready")
+    cluster.fab("start-job", "--name", "old", "--input", str(bible.files[0]))
+    with faultline.Cluster(cluster.path).fill_disk(all=True):
+        assert cluster.json("delete-job", "--job", "old")["deleted"] == ["old"]
+    assert "old" not in [job["name"] for job in cluster.json("jobs")["jobs"]]

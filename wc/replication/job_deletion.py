@@ -7,6 +7,7 @@ does not bring the job back, and neither does a Redis that returned to an earlie
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import shutil
@@ -35,7 +36,14 @@ def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
 
     Raises Unavailable if the host's replica does not answer: the driver deletes them there later.
     """
-    on_disk.add(jobs, tombstones)
+    try:
+        on_disk.add(jobs, tombstones)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        for name in tombstones:  # that makes room; without a tombstone the driver restores them
+            _remove(jobs, name)
+        on_disk.add(jobs, tombstones)
     for name in tombstones:
         _remove(jobs, name)  # before the replica has the tombstone: the driver looks for that
     own.registry.delete(tombstones)
