@@ -111,7 +111,8 @@ def test_a_host_stays_off_until_the_last_of_its_faults_ends(cluster: TestCluster
 
 def test_restart_refuses_a_host_that_is_off_and_provision_starts_it(cluster: TestCluster) -> None:
     cluster.fab("power-cut", "--for", "600")
-    assert "no power" in cluster.fab("restart", "--host", "h1", code=2).stderr
+    refusal = cluster.fab("restart", "--host", "h1", code=2).stderr
+    assert refusal.strip() == "h1: it has no power: fab power-on"
     cluster.fab("provision")
     assert in_force(cluster) == []
     assert cluster.all_run("h1")

@@ -6,6 +6,8 @@ import shlex
 from collections.abc import Sequence
 from typing import TypedDict
 
+from faultline.control.cluster import failure_reason
+from provision.connect.contract import CommandFailed
 from provision.connect.hosts import Hosts, divided
 from provision.exit_codes import UsageError
 from provision.host.readiness import READY_SECONDS, Reasons, wait
@@ -69,10 +71,16 @@ def restart(
         return _readiness(not_ready, failed | silent, listener)
 
 
+def _reason(host: str, error: Exception) -> str:
+    if isinstance(error, CommandFailed):
+        return failure_reason(error.result.stderr, error.result.exit_code)
+    return str(error).removeprefix(f"{host}: ")
+
+
 def _readiness(
     not_ready: Reasons, failed: dict[str, Exception], listener: Listener
 ) -> Result[Readiness]:
-    errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
+    errors = {name: _reason(name, error) for name, error in failed.items()}
     waiting = {
         f"{host} {program}": f"not ready: {reason}"
         for host, programs in not_ready.items()
