@@ -17,7 +17,7 @@ from wc.core.config import Config
 from wc.core.records import HostState, JobFacts
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
-from wc.jobs import losses, plan_progress
+from wc.jobs import host_jobs, losses, plan_progress
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
 from wc.replication import checkpoints
@@ -48,6 +48,8 @@ def status(config: Config, replica: Replica, job: str) -> HostState:
         answer["repair"] = replica.registry.repair_stats(config.host)
         answer["unreadable"] = replica.registry.unreadable()
         jobs = replica.registry.jobs()
+        if not job:  # who names a job learns whether this replica has it
+            jobs = host_jobs.current(config.jobs, jobs)
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
             store = replica.job(spec.name)

@@ -9,6 +9,7 @@ from wc.backends.redis.replica import Replica
 from wc.cli.host_status import job_facts
 from wc.core.config import Config
 from wc.core.records import ListedJob
+from wc.jobs import host_jobs
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import ManifestError
 
@@ -16,7 +17,7 @@ from wc.jobs.manifest import ManifestError
 def job_list(config: Config, replica: Replica) -> dict[str, Any]:
     """Return {"host", "jobs"}, oldest first."""
     jobs: list[ListedJob] = []
-    for specs in batches(replica.registry.jobs(), BATCH_JOBS):
+    for specs in batches(host_jobs.current(config.jobs, replica.registry.jobs()), BATCH_JOBS):
         statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
         for spec, memory in zip(specs, sizes, strict=True):
             facts = job_facts(replica.job(spec.name), spec, config, statuses[spec.name])

@@ -6,7 +6,7 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,8 +21,8 @@ from wc.cli.job_list import job_list
 from wc.cli.top import top
 from wc.core.config import Config
 from wc.core.links import without_secret
-from wc.jobs import manifest_file, tombstones
-from wc.jobs.folder import JobFolder, folders
+from wc.jobs import host_jobs, manifest_file, tombstones
+from wc.jobs.folder import JobFolder
 from wc.jobs.manifest import Manifest, ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.stream_manifest import StreamManifest
@@ -69,7 +69,7 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
     deadline = time.monotonic() + RESTORE_SECONDS
     while True:
         jobs = replica.registry.jobs()
-        lost = {spec.name for spec in _lost(cfg, jobs)}
+        lost = {spec.name for spec in host_jobs.lost(cfg.jobs, jobs)}
         if not (lost if name == "" else name in lost) or time.monotonic() > deadline:
             break
         time.sleep(POLL_SECONDS)
@@ -82,17 +82,6 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
         raise SpecError(reason)
     latest = ", ".join(spec.name for spec in jobs[-5:]) or "none yet"
     raise NoSuchJob(f"no job {name!r} here; the latest are: {latest}" if name else "no job yet")
-
-
-def _lost(cfg: Config, jobs: Sequence[JobSpec]) -> list[JobSpec]:
-    """Return the jobs of this host's driver that are missing in ``jobs``, those of Redis."""
-    registered = {spec.name for spec in jobs} | tombstones.read(cfg.jobs).keys()
-    lost = []
-    for folder in folders(cfg.jobs):
-        if folder.name not in registered:
-            with suppress(SpecError):  # the driver refuses it, too
-                lost += [spec] if (spec := folder.spec()) else []
-    return lost
 
 
 def _job(cfg: Config, options: argparse.Namespace) -> Answer:
@@ -253,8 +242,7 @@ def _checkpoint(cfg: Config, _: argparse.Namespace) -> Answer:
 
 def _names(cfg: Config, _: argparse.Namespace) -> Answer:
     replica = _own_replica(cfg)
-    jobs = replica.registry.jobs()
-    jobs = sorted([*jobs, *_lost(cfg, jobs)], key=lambda spec: spec.created)
+    jobs = host_jobs.current(cfg.jobs, replica.registry.jobs())
     return {"jobs": [spec.name for spec in jobs], "deleted": _deleted(cfg, replica)}
 
 

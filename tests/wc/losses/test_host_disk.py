@@ -116,6 +116,16 @@ def test_a_deleted_job_is_not_found_in_a_redis_that_has_lost_its_deletion(host: 
     tombstones.add(folder.path.parent, {"job": ["h1"]})
     shutil.rmtree(folder.path)
     assert host.ask(node, "job", "--job", "job") == {}
+    assert host.ask(node, "state")["job"] is None
+
+
+def test_a_job_that_redis_has_lost_is_still_listed(host: Cluster) -> None:
+    node = host.nodes[0]
+    host.client("h1").flushall()
+    assert [job["name"] for job in host.ask(node, "jobs")["jobs"]] == ["job"]
+    state = job_state("job", {"h1": host.ask(node, "state")})  # type: ignore[dict-item]
+    assert state
+    assert state.state == "enqueueing"
 
 
 def test_a_worker_and_a_plan_need_no_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
