@@ -37,6 +37,8 @@ pytestmark = pytest.mark.cluster
 FINISHED, UNFINISHED, REFUSED = "finished", "unfinished", "refused"
 #: Files of the Bible in a job of before: one for each host.
 FEW = 3
+#: Copies of its text in a later file. Slowed workers commit all of one copy in half a second.
+COPIES = 60
 
 
 def old_commits() -> list[object]:
@@ -120,7 +122,7 @@ def test_upgrade_in_the_middle_of_a_job(
         # retracted dot inside it, deltas, claims, and a fault in force
         (inputs[UNFINISHED] / "0.txt").unlink()
         for file in bible.files[FEW:]:
-            (inputs[UNFINISHED] / f"new-{file.name}").write_bytes(file.read_bytes())
+            (inputs[UNFINISHED] / f"new-{file.name}").write_bytes(file.read_bytes() * COPIES)
         slow, client = workers(old), admin(old, "h2")
         old.fab("slow-worker", "--all", "--cpu", "1", "--for", "3600")
         before = applied(client, UNFINISHED, "h2")
