@@ -9,24 +9,25 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from faultline import command_process, host_network
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch import command_process
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
-from provision import output
+from faultline.testing import host_network
 from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
-from provision.exit_codes import CommandError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Listed, count, duration, number
 from provision.named_inventory import named_hosts
+from provision.reporting import output
+from provision.reporting.exit_codes import CommandError
 
 if TYPE_CHECKING:
-    from faultline.clients.block import Clients
-    from faultline.clients.process import ClientHistory, Host
-    from faultline.connection import Connection
+    from faultline.dispatch.connection import Connection
     from faultline.history.recording import NoAnswer
+    from faultline.testing.clients.block import Clients
+    from faultline.testing.clients.process import ClientHistory, Host
 
 
 class Cluster(CoreCluster, StudyCommands):
@@ -51,7 +52,7 @@ class Cluster(CoreCluster, StudyCommands):
 
     def connection(self, host: str) -> Connection:
         """Return a host's `fabric.Connection`. Raises Error if the inventory has no such host."""
-        from faultline.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
+        from faultline.dispatch.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
 
         return Connection(self._inventory, host)
 
@@ -73,7 +74,7 @@ class Cluster(CoreCluster, StudyCommands):
         ``no_answer`` is as for `History`. Raises Error if a client fails, with its traceback.
         """
         __tracebackhide__ = True
-        from faultline.clients.block import clients  # noqa: PLC0415 - few programs need it
+        from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
 
         inventory = self._inventory
         if not abilities(inventory).is_local:

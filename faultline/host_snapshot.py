@@ -2,7 +2,7 @@
 
     python -I -c SOURCE REQUEST
 
-The controller sends this source (control/status/snapshot.py), so hosts of an earlier version can
+The controller sends this source (observe/status/snapshot.py), so hosts of an earlier version can
 run it. It runs as root, and connects to Redis and to other hosts as the workers' user, to whom the
 rules of cut links apply.
 """

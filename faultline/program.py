@@ -26,14 +26,14 @@ from invoke.tasks import Task
 from invoke.util import helpline
 
 from faultline.api import COMMANDS, GROUPS
-from faultline.command_line import marked, task_of, unmarked
-from faultline.core_cluster import commands_of
+from faultline.dispatch.command_line import marked, task_of, unmarked
+from faultline.dispatch.core_cluster import commands_of
+from faultline.dispatch.usage_errors import explain
 from faultline.tasks.options import flag, kind_of
-from faultline.usage_errors import explain
-from provision import output
 from provision.build.cache import DATA, IN_CHECKOUT, version
-from provision.exit_codes import UsageError, exit_code
-from provision.output import exit_on_broken_pipe, with_program_name
+from provision.reporting import output
+from provision.reporting.exit_codes import UsageError, exit_code
+from provision.reporting.output import exit_on_broken_pipe, with_program_name
 
 FIRST_COMMANDS = """\
 Break a cluster on purpose, and see its counts stay exact:
@@ -107,7 +107,7 @@ class Program(main.Fab):  # type: ignore[misc]
             if ours:
                 Executor(self.collection, self.config, self.core).execute(*group)
             else:
-                from faultline import connection  # noqa: PLC0415 - our commands do not need it
+                from faultline.dispatch import connection  # noqa: PLC0415 - our commands do not need it
 
                 connection.Executor(self.collection, self.config, self.core).execute(*group)
 

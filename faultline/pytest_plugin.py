@@ -16,7 +16,7 @@ import pytest
 
 if TYPE_CHECKING:
     from faultline import Cluster
-    from faultline.session_cluster import Clusters, SessionCluster  # noqa: F401 - in USED
+    from faultline.testing.session import Clusters, SessionCluster  # noqa: F401 - in USED
 
 FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
 USED = pytest.StashKey["SessionCluster"]()
@@ -52,7 +52,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.fixture(scope="session")
 def _faultline_clusters() -> Iterator[Clusters]:
-    from faultline.session_cluster import Clusters  # noqa: PLC0415
+    from faultline.testing.session import Clusters  # noqa: PLC0415
 
     with closing(Clusters()) as clusters:
         yield clusters

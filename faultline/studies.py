@@ -16,8 +16,8 @@ from faultline.tasks.options import (
 )
 from provision.inventory import units
 from provision.inventory.units import listed
-from provision.result import Result
-from wc.core import user_paths
+from provision.reporting.result import Result
+from wc.core.files import user_paths
 
 if TYPE_CHECKING:
     from faultline.chaos.commands import Checked, Judgements

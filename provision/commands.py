@@ -13,7 +13,7 @@ from provision.doctor.examination import PROBLEM, examine
 from provision.host.plan import Options
 from provision.inventory.model import Host, Inventory
 from provision.report import Recap, Reporter
-from provision.result import Listener, Result, reasons
+from provision.reporting.result import Listener, Result, reasons
 
 
 class Findings(TypedDict):

@@ -18,8 +18,8 @@ from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
-from provision.exit_codes import CommandError
 from provision.inventory.model import Host
+from provision.reporting.exit_codes import CommandError
 
 #: Seconds to wait for the end of another run.
 ENDING_SECONDS = 2.0

@@ -6,9 +6,9 @@ import shlex
 from collections.abc import Generator
 
 from provision.connect.contract import Connector
-from provision.exit_codes import UsageError
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
+from provision.reporting.exit_codes import UsageError
 
 
 def available(connector: Connector, inventory: Inventory, host: Host) -> list[str]:

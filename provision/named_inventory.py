@@ -10,9 +10,9 @@ from provision import own_namespaces
 from provision.build.cache import DATA
 from provision.connect.factory import abilities
 from provision.connect.placement import placed
-from provision.exit_codes import UsageError
 from provision.inventory.model import Host, Inventory, load
 from provision.inventory.units import Listed, Typed, listed
+from provision.reporting.exit_codes import UsageError
 
 
 def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:

@@ -21,8 +21,8 @@ from functools import cache
 from pathlib import Path
 from socket import gethostname
 
-from provision.exit_codes import CommandError
-from provision.output import sudo_command
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.output import sudo_command
 
 #: Seconds to wait for the holder's begin.
 HOLDER_SECONDS = 60.0

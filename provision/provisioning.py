@@ -15,12 +15,13 @@ from provision.connect import placement
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
-from provision.host import disk, namespaces, readiness
+from provision.host import disk, namespaces
 from provision.host.actions import PreconditionError
-from provision.host.fact_commands import host_facts, machine_facts
-from provision.host.facts import Facts, gather
+from provision.host.gathering.fact_commands import host_facts, machine_facts
+from provision.host.gathering.facts import Facts, gather
 from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
+from provision.host.programs import readiness
 from provision.host.redis_users import USERS
 from provision.host.secrets import Secrets, majority_hashes, missing_secrets
 from provision.host.site import Site, software

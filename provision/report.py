@@ -19,8 +19,8 @@ from rich.markup import escape
 from rich.progress import Progress, SpinnerColumn, TaskID, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from provision.output import with_program_name
-from provision.result import Result, reasons
+from provision.reporting.output import with_program_name
+from provision.reporting.result import Result, reasons
 
 STYLES = {
     "note": "yellow",

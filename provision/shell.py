@@ -9,10 +9,10 @@ from typing import NoReturn, TypedDict
 
 from provision.connect.factory import abilities, connect
 from provision.connect.placement import astray
-from provision.exit_codes import UsageError
-from provision.host import view
+from provision.host.programs import view
 from provision.inventory.model import Host, Inventory
-from provision.result import Listener, Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener, Result
 
 
 class Ran(TypedDict):

@@ -27,7 +27,13 @@ settings.register_profile(
 settings.load_profile("faultline")
 
 #: What takes longest comes first, so that it does not begin when all else has ended.
-FIRST = ("tests/docs/test_guide", "tests/end_to_end", "tests/experiments", "tests/labs")
+FIRST = (
+    "tests/docs/test_guide",
+    "tests/end_to_end",
+    "tests/experiments",
+    "tests/chaos",
+    "tests/grader",
+)
 
 
 def pytest_configure() -> None:

@@ -20,10 +20,8 @@ _context.set_forkserver_preload(
     [
         __name__,
         *("fabric.main", "faultline.program"),
-        *(
-            f"faultline.control.operations.{name}"
-            for name in ("revising", "verify", "repair", "status", "map_reduce")
-        ),
+        *("faultline.jobs.revise_job", "faultline.jobs.run_map_reduce", "faultline.counts.verify"),
+        *("faultline.replicas.merge_counters", "faultline.observe.show_status"),
         *("provision.commands", "faultline.faults.table"),
         *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
     ]

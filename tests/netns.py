@@ -25,8 +25,8 @@ from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.connect.placement import placed
 from provision.host import namespaces
-from provision.host.fact_commands import PROCESS_INFO
-from provision.host.facts import process_infos, program_name
+from provision.host.gathering.fact_commands import PROCESS_INFO
+from provision.host.gathering.facts import process_infos, program_name
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory, load
 from tests import forked

@@ -13,18 +13,18 @@ from faultline.chaos.judgement import Judgement, judged, lines
 from faultline.chaos.rehearsal import rehearse
 from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
 from faultline.chaos.trials import SCENARIO, trials
-from faultline.control.runs.folder import HISTORY, Run, RunError, RunFolders
 from faultline.faults.kind import HOST
 from faultline.faults.table import KINDS
 from faultline.history import operation as history
 from faultline.history.judges import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
+from faultline.runs.folder import HISTORY, Run, RunError, RunFolders
 from provision.connect.factory import abilities
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Typed, one_of
-from provision.result import Listener, Result
-from provision.text_file import read_text
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener, Result
+from provision.user_files.text_file import read_text
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 

@@ -6,11 +6,11 @@ from collections import Counter
 from typing import Any, NotRequired, TypedDict, cast
 
 from faultline.chaos import checkers
-from faultline.control.formats import plural
-from faultline.control.runs.folder import HISTORY
 from faultline.history import operation as history
 from faultline.history.evidence import Evidence
 from faultline.history.verdict import UNKNOWN
+from faultline.runs.folder import HISTORY
+from provision.reporting.formats import plural
 
 #: Maximum number of findings to print for each checker.
 SHOWN = 5

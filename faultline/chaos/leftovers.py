@@ -7,12 +7,12 @@ from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from typing import Any, TypeVar, cast
 
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from provision.exit_codes import FAILED
-from provision.result import Listener
+from provision.reporting.exit_codes import FAILED
+from provision.reporting.result import Listener
 
 A = TypeVar("A")
 CHANGED_BEFORE = "was not as it was provisioned before the run, so what faults leave is not seen"

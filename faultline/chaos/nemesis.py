@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Step
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Kind, Strike
 from faultline.faults.table import KINDS

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Scenario
-from faultline.command_line import parse
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.command_line import parse
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.actions import end
 from faultline.faults.kind import LINKS
 from faultline.faults.options import Request
 from faultline.faults.table import ended_by
 from faultline.tasks.command import Error
-from provision.exit_codes import UsageError
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
-from provision.result import Listener
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
 
 
 def rehearse(inventory_path: Typed, scenario: Scenario, name: str) -> None:

@@ -16,14 +16,14 @@ from faultline.chaos.leftovers import even_if_failed
 from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import NONE, Scenario
 from faultline.chaos.work import Files, Work
-from faultline.control.cluster import Cluster, HostError
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import FAIL
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from provision.exit_codes import CommandError
+from faultline.wc_client.hosts import Cluster, HostError
 from provision.inventory.model import Host, Inventory
-from provision.result import Listener
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.result import Listener
 
 #: Time between two reads of a replica, and time limit for its answer, seconds.
 READ_SECONDS, ANSWER_SECONDS = 0.5, 10.0

@@ -25,10 +25,10 @@ import toml
 
 from faultline.faults.kind import ANY, HOST, LINKS, Kind
 from faultline.faults.table import COMMANDS, KINDS, ended_by
-from provision.exit_codes import UsageError
 from provision.inventory.fields import nearest
 from provision.inventory.model import Inventory
-from provision.text_file import parse_toml
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.text_file import parse_toml
 
 #: The workload while which only the user's own clients run.
 NONE = "none"

@@ -16,13 +16,13 @@ from faultline.chaos.judgement import Judgement, judged
 from faultline.chaos.run import Run
 from faultline.chaos.scenario import LONGEST, NONE, Scenario, Step
 from faultline.chaos.work import Files
-from faultline.control.formats import plural
-from faultline.control.runs.folder import HISTORY, VERDICT, RunFolders, folder_name
 from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID
+from faultline.runs.folder import HISTORY, VERDICT, RunFolders, folder_name
 from provision.build.cache import version
 from provision.inventory.model import Inventory
-from provision.result import Listener
+from provision.reporting.formats import plural
+from provision.reporting.result import Listener
 
 SCENARIO, SMALLEST = "scenario.toml", "smallest.toml"
 Show = Callable[[str], None]

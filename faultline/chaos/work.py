@@ -16,13 +16,13 @@ from typing import Any
 from faultline.chaos.checkers import SHRINKS
 from faultline.chaos.leftovers import even_if_failed
 from faultline.chaos.scenario import NONE, Scenario
-from faultline.control.cluster import Answer, Cluster
-from faultline.control.runs import recorded
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.experiments import text
 from faultline.history.operation import FAIL, UNKNOWN
 from faultline.history.recording import History
+from faultline.runs import recorded
 from faultline.tasks.command import Error
+from faultline.wc_client.hosts import Answer, Cluster
 from provision.build.cache import DATA
 from provision.inventory.model import Inventory
 

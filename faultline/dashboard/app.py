@@ -22,18 +22,18 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from faultline.command_line import parse
-from faultline.core_cluster import CoreCluster
 from faultline.dashboard import metrics
 from faultline.dashboard.access import refusal
 from faultline.dashboard.collector import SECONDS, Collector
+from faultline.dispatch.command_line import parse
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults import table
 from faultline.faults.kind import ANY, HOST
 from faultline.tasks.options import flag
 from provision.build.cache import PACKAGES
-from provision.exit_codes import UsageError
 from provision.inventory.units import listed
-from provision.output import Program
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.output import Program
 
 _START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
 #: Runs a command in a process of its own, whose output is that of a terminal's user.

@@ -8,13 +8,13 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from faultline.control.cluster import Cluster, HostError
-from faultline.control.operations.words import first_words
-from faultline.control.runs.seconds import merged, percentiles
-from faultline.control.status import snapshot
-from faultline.control.status.gathering import compose
-from faultline.control.timeline.chart import colour
-from faultline.control.workers import Batch
+from faultline.counts.words import first_words
+from faultline.jobs.progress.workers import Batch
+from faultline.observe.status import snapshot
+from faultline.observe.status.gathering import compose
+from faultline.observe.timeline.chart import colour
+from faultline.runs.seconds import merged, percentiles
+from faultline.wc_client.hosts import Cluster, HostError
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
@@ -77,7 +77,7 @@ class Collector:
             pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the status as `fab status --json` has it (control/status/gathering.py), and more:
+        """Return the status as `fab status --json` has it (observe/status/gathering.py), and more:
 
         "at", seconds since the epoch; "figures", the newest of `points`; "log", the latest lines;
         "top", the job's most frequent words on one replica, or None; "lanes" and "bands".

@@ -17,11 +17,11 @@ from urllib.parse import quote
 from provision import own_namespaces
 from provision.build.extras import install_command
 from provision.connect.factory import abilities
-from provision.exit_codes import CommandError, UsageError
 from provision.inventory.units import Typed
 from provision.named_inventory import open_inventory
-from provision.result import Listener, Result
-from provision.text_file import read_text
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.result import Listener, Result
+from provision.user_files.text_file import read_text
 
 #: Time limit for open pages to get their last event.
 END_SECONDS = 5

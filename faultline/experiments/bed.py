@@ -14,14 +14,14 @@ from types import TracebackType
 from typing import Any, Self
 from zlib import crc32
 
-from faultline.control.cluster import Answer
-from faultline.control.formats import plural
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.dispatch.temporary_cluster import write_inventory
 from faultline.experiments import text
 from faultline.experiments.others import Meter
-from faultline.own_cluster import write_inventory
-from provision.exit_codes import CommandError
+from faultline.wc_client.hosts import Answer
 from provision.named_inventory import open_inventory
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import plural
 from wc.core.worker_files import live_workers
 
 #: Percent of a core for each worker of a slow cluster.

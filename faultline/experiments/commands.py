@@ -13,6 +13,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
+from faultline.dispatch.temporary_cluster import enter_place_of_hosts
 from faultline.experiments import own
 from faultline.experiments import report as pages
 from faultline.experiments.figures import Result, answer
@@ -21,10 +22,9 @@ from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.others import mark_this_process
 from faultline.experiments.running import answers, as_dict, run, stored
 from faultline.experiments.theory import explanation
-from faultline.own_cluster import enter_place_of_hosts
-from provision.exit_codes import CommandError, UsageError
-from provision.result import Listener, reasons
-from provision.result import Result as Outcome
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.result import Listener, reasons
+from provision.reporting.result import Result as Outcome
 from provision.system_programs import is_linux
 
 #: Current names of experiments, by their former ones.

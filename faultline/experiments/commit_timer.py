@@ -12,7 +12,7 @@ from wc.backends.api import Claim
 from wc.backends.replica_set import ReplicaSet
 from wc.core.config import load
 from wc.counts.delta import pack
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.splits import FileSplit
 from wc.worker.commit_variants import Deltas
 from wc.worker.committer import Committer
 from wc.worker.crash_points import CrashPoints

@@ -10,12 +10,12 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-from faultline.control.cluster import Answer
-from faultline.control.formats import plural
-from faultline.control.runs.folder import Run
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import Kind
 from faultline.faults.table import KINDS
+from faultline.runs.folder import Run
+from faultline.wc_client.hosts import Answer
+from provision.reporting.formats import plural
 
 #: Names of the inputs of each kind of run.
 UNITS = {"job": "split", "stream": "file"}

@@ -14,16 +14,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
-from faultline.control.cluster import Answer
-from faultline.control.runs.folder import RunFolders
 from faultline.experiments.bed import BEGIN_SECONDS, POLL_SECONDS, SLOW, Bed
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.theory import Expectations
+from faultline.runs.folder import RunFolders
+from faultline.wc_client.hosts import Answer
 from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
-from provision.exit_codes import CommandError
 from provision.named_inventory import open_inventory
+from provision.reporting.exit_codes import CommandError
 
 #: Largest factor by which the work is increased until faults meet it.
 MOST_SCALE = 8
@@ -179,7 +179,7 @@ class LabCluster(Bed):
             self.inject_during(name, faults)
             answer = running.result()
         with self.meter.paused():
-            from faultline.control.timeline import png, reading  # noqa: PLC0415 - slow to import
+            from faultline.observe.timeline import png, reading  # noqa: PLC0415 - slow to import
 
             runs = RunFolders(Path(answer["run"]).parent)
             self.timeline = png.draw(reading.read(runs.find(answer["run"])))

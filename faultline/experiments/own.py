@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from faultline.experiments.model import Experiment, declared
-from provision.exit_codes import CommandError, UsageError
-from provision.text_file import read_text
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.user_files.text_file import read_text
 
 
 def load(path: str) -> Experiment:

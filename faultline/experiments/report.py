@@ -21,7 +21,7 @@ from faultline.experiments.figures import (
     format_share,
 )
 from faultline.experiments.theory import explanation
-from provision.output import with_program_name
+from provision.reporting.output import with_program_name
 
 PAGE = """<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{title}</title>

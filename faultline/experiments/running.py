@@ -22,14 +22,14 @@ from typing import Any
 
 import psutil
 
-from faultline.control import user_file
-from faultline.control.formats import format_duration, format_size
 from faultline.experiments.figures import BUSY, Result, answer, format_share
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.others import Meter
 from faultline.experiments.theory import agrees, explanation
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_duration, format_size
+from provision.user_files import user_file
 
 #: One command repeats a disturbed run at most so often.
 REPEATS = 2

@@ -15,10 +15,10 @@ from faultline.faults.report import A, Report
 from faultline.faults.targets import Target, select
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, results_or_raise
-from provision.exit_codes import UsageError
 from provision.inventory.model import Host
 from provision.named_inventory import named_hosts
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 T = TypeVar("T")
 CommandsOf = Callable[[Target], FaultCommands]

@@ -10,9 +10,9 @@ from faultline.faults.network.partition import ports_of
 from faultline.faults.report import NoEffectError, Report
 from faultline.faults.table import KINDS
 from provision.connect.hosts import Hosts
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
-from provision.result import Listener
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
 
 CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Listed, count, duration
-from provision.result import Listener
+from provision.reporting.result import Listener
 
 
 class Request(NamedTuple):

@@ -9,7 +9,7 @@ from typing import Any, TypedDict
 from faultline.faults.recorded_faults import Exit, exits, history
 from provision.connect.hosts import Hosts, divided
 from provision.inventory.model import Host, Inventory
-from provision.result import Listener, Result, reasons
+from provision.reporting.result import Listener, Result, reasons
 
 
 class Faults(TypedDict):

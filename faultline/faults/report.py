@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 from faultline.faults.answers import Answer, Failure
 from provision.connect.contract import CommandFailed, missing_host
 from provision.connect.hosts import divided
-from provision.result import Listener, Result
+from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=Answer)
 T = TypeVar("T")

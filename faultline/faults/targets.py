@@ -13,13 +13,13 @@ from dataclasses import dataclass
 
 from faultline.faults.kind import ANY, HOST
 from faultline.faults.options import Request, seed_of
-from provision.exit_codes import UsageError
 from provision.host.layout import EXTRA_WORKERS, program_names
 from provision.host.supervisord.supervision import WORKERS, supervisorctl
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
 from provision.named_inventory import named_hosts, require_counting
+from provision.reporting.exit_codes import UsageError
 
 
 @dataclass(frozen=True)

@@ -6,10 +6,10 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from faultline.control.formats import plural
 from faultline.grader.miscounted import miscounted
 from faultline.grader.other_splits import find_way
-from faultline.grader.task import Outcome
+from faultline.grader.sandbox.task import Outcome
+from provision.reporting.formats import plural
 
 #: Words with a wrong count: {word: (expected, found)}.
 Wrong = Mapping[str, tuple[int, int]]

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING
 
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.settings import FEEDBACK, GRADES, Settings
-from faultline.grader.task import DEFAULT_FAULTS, FAULTS, LABS
+from faultline.grader.sandbox.task import DEFAULT_FAULTS, FAULTS, LABS
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement
-from provision.exit_codes import UsageError
 from provision.inventory.units import Given, Listed, Typed, listed, one_of
-from provision.output import sudo_command
 from provision.own_namespaces import is_only_user
-from provision.result import Listener, Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.output import sudo_command
+from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:
     from faultline.grader.grades.printed import Grades

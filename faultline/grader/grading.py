@@ -13,14 +13,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from runpy import run_path
 
-from faultline.grader import sandbox
+from faultline.grader import bubblewrap
 from faultline.grader.judge import Verdict
 from faultline.grader.own_count import OwnCount
+from faultline.grader.sandbox.task import Outcome, Task
 from faultline.grader.surroundings import Surroundings
-from faultline.grader.task import Outcome, Task
 from provision.build.cache import DATA
-from provision.exit_codes import CommandError, UsageError
-from wc.core.user_paths import FILE, escape, is_literal, patterns, unescape
+from provision.reporting.exit_codes import CommandError, UsageError
+from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
 
 #: The serial count with which results are compared.
 SERIAL = run_path(str(DATA / "labs/serial.py"))
@@ -127,9 +127,9 @@ def grade(
 
         def without_faults(*, doubled: bool) -> Outcome:
             calm = replace(task, fault="none", doubled=doubled, seconds=seconds * (1 + doubled))
-            return sandbox.run(submission, data.folder, calm, surroundings)
+            return bubblewrap.run(submission, data.folder, calm, surroundings)
 
-        outcome = sandbox.run(submission, data.folder, task, surroundings)
+        outcome = bubblewrap.run(submission, data.folder, task, surroundings)
         verdict, words = (own or OwnCount()).judge(data.expected, fault, outcome, without_faults)
     return GradedRun(submission.name, fault, number, seconds, verdict, outcome, words)
 

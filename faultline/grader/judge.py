@@ -9,7 +9,7 @@ from typing import Literal
 
 from faultline.grader.causes import Wrong, cause
 from faultline.grader.miscounted import SHOWN
-from faultline.grader.task import MISSED, Outcome
+from faultline.grader.sandbox.task import MISSED, Outcome
 
 Result = Literal["correct", "wrong", "unknown"]
 #: A time limit is suggested that is larger than the estimated time by this factor.

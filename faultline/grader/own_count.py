@@ -15,7 +15,7 @@ from typing import Protocol
 
 from faultline.grader.judge import CORRECT, Verdict, judge
 from faultline.grader.miscounted import some
-from faultline.grader.task import NO_FAULTS, Outcome
+from faultline.grader.sandbox.task import NO_FAULTS, Outcome
 
 Expected = Mapping[str, Counter[str]]
 

@@ -16,8 +16,8 @@ from typing import Any
 
 from provision import system_programs
 from provision.build.cache import cache
-from provision.exit_codes import UsageError
-from provision.result import Listener
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
 
 #: The course's packages. Its pandas has no build for Python 3.12 and later; the last pandas 2 reads
 #: files as it does, which pandas 3 does not.

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from faultline.history import doubts
 from faultline.history.evidence import Circumstances, Evidence, Fault, gather
+from faultline.history.linearizability.registers import judge_register
 from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, Operation
-from faultline.history.registers import judge_register
 from faultline.history.sets import judge_set
 from faultline.history.values import address_in, canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from faultline.history.values import plain
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 
 #: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
 #: time.

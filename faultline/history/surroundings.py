@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from faultline.history.operation import OK, Operation
-from provision.exit_codes import CommandError
+from provision.reporting.exit_codes import CommandError
 
 
 @dataclass

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from faultline.history.evidence import Circumstances, Evidence
 from faultline.history.operation import FAIL, OK, Operation
-from provision.result import Result
+from provision.reporting.result import Result
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 #: Most sentences in a reason.

@@ -14,12 +14,12 @@ from functools import cached_property, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
 from faultline.tasks.options import plain
-from provision.exit_codes import CommandError, UsageError, expected
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory, require_counting
-from provision.output import with_program_name
-from provision.printer import AnyResult, code_of
-from provision.result import Listener, Result
+from provision.reporting.exit_codes import CommandError, UsageError, expected
+from provision.reporting.output import with_program_name
+from provision.reporting.printer import AnyResult, code_of
+from provision.reporting.result import Listener, Result
 
 P = ParamSpec("P")
 A = TypeVar("A", bound=Mapping[str, object])

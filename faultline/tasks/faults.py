@@ -25,7 +25,7 @@ from faultline.tasks.lasting import lasting
 from faultline.tasks.options import DryRun, Duration, Names, Number, Text
 from provision.inventory import units
 from provision.inventory.units import listed
-from provision.result import Result
+from provision.reporting.result import Result
 
 if TYPE_CHECKING:
     from faultline.faults.answers import (
@@ -441,6 +441,6 @@ class FaultCommands(Commands):
 
         Example: fab heal --all
         """
-        from faultline.control.operations.heal import heal
+        from faultline.replicas.after_heal import heal
 
         return heal(self._open(), self._listener, listed(only), every=all)

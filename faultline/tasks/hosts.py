@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Annotated
 
-from faultline.control import options as allowed
+from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
 from faultline.tasks.options import (
     Duration,
@@ -12,20 +12,20 @@ from faultline.tasks.options import (
     Number,
     Text,
 )
-from provision.exit_codes import UsageError
 from provision.inventory import units
 from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 if TYPE_CHECKING:
-    from faultline.control.operations.checkpoint import Checkpoints
-    from faultline.control.operations.connect import Place
-    from faultline.control.operations.logs import Log
-    from faultline.control.operations.own_programs import Readiness
-    from faultline.control.status.gathering import Status
+    from faultline.observe.logs import Log
+    from faultline.observe.status.gathering import Status
+    from faultline.replicas.checkpoint import Checkpoints
+    from faultline.replicas.connect import Place
     from provision.commands import Findings
     from provision.report import Recap
+    from provision.restart import Readiness
     from provision.shell import Ran
 
 
@@ -108,7 +108,7 @@ class HostCommands(Commands):
 
         Example: fab status --watch
         """
-        from faultline.control.operations.status import status
+        from faultline.observe.show_status import status
 
         inventory, pause = self._open(), allowed.EVERY.optional("--every", every, 2.0)
         return status(
@@ -127,8 +127,8 @@ class HostCommands(Commands):
 
         Example: fab wait-ready --timeout 20
         """
-        from faultline.control.operations.own_programs import wait_ready
-        from provision.host.readiness import READY_SECONDS
+        from provision.host.programs.readiness import READY_SECONDS
+        from provision.restart import wait_ready
 
         seconds = units.duration(0).optional("--timeout", timeout, READY_SECONDS)
         return wait_ready(self._open(), seconds, self._listener)
@@ -147,7 +147,7 @@ class HostCommands(Commands):
 
         Example: fab restart --empty
         """
-        from faultline.control.operations.own_programs import restart
+        from provision.restart import restart
 
         inventory = self._open()
         hosts = named_hosts(inventory, "--host", host)
@@ -169,7 +169,7 @@ class HostCommands(Commands):
 
         Example: fab logs --host h1 --process worker-0 --follow
         """
-        from faultline.control.operations import logs
+        from faultline.observe import logs
 
         if follow and not self._listener.is_person:
             raise UsageError("--json: not with --follow, which never ends; nor from Python")
@@ -202,7 +202,7 @@ class HostCommands(Commands):
 
         Example: fab connect --host h1
         """
-        from faultline.control.operations.connect import connect
+        from faultline.replicas.connect import connect
 
         inventory = self._open_counting()
         return connect(
@@ -219,7 +219,7 @@ class HostCommands(Commands):
 
         Example: fab checkpoint --host h2
         """
-        from faultline.control.operations.checkpoint import checkpoint
+        from faultline.replicas.checkpoint import checkpoint
 
         inventory = self._open_counting()
         return checkpoint(inventory, named_hosts(inventory, "--host", host, inventory.redis_hosts))

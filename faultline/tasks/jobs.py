@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
-from faultline.control import options as allowed
+from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
 from faultline.tasks.options import (
     DryRun,
@@ -18,16 +18,16 @@ from faultline.tasks.options import (
     Text,
     Value,
 )
-from provision.exit_codes import UsageError
 from provision.inventory.units import listed
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 if TYPE_CHECKING:
-    from faultline.control.operations.job_list import Deleted, Jobs
-    from faultline.control.operations.jobs import JobResult
-    from faultline.control.operations.map_reduce import Output
-    from faultline.control.operations.revising import Retried
-    from faultline.control.operations.stream import EndedStream, StreamResult
+    from faultline.jobs.list_and_delete import Deleted, Jobs
+    from faultline.jobs.revise_job import Retried
+    from faultline.jobs.run_map_reduce import Output
+    from faultline.jobs.run_stream import EndedStream, StreamResult
+    from faultline.jobs.start_job import JobResult
 
 Tokenizer = Annotated[Text, "tokenizer: whitespace (default), letters, tweets-csv"]
 EncodingErrors = Annotated[
@@ -145,9 +145,9 @@ class JobCommands(Commands):
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
-        from faultline.control.jobs import input_patterns, revise_job
-        from faultline.control.jobs.options import job_request
-        from faultline.control.operations import jobs, revising
+        from faultline.jobs import revise_job, start_job
+        from faultline.jobs.planning import input_patterns, revisions
+        from faultline.jobs.planning.options import job_request
 
         inventory, listener, wait = self._open(), self._listener, not no_wait
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
@@ -162,7 +162,7 @@ class JobCommands(Commands):
                 listener.say("other files: fab start-job --input '/path/*.txt'")
             elif not options.keys() & {"split_size", "local", "commit"}:
                 request = job_request(inventory, [], **options | {"name": "sample"})
-                return jobs.start_sample(inventory, request, listener, top=words, wait=wait)
+                return start_job.start_sample(inventory, request, listener, top=words, wait=wait)
         request = job_request(inventory, inputs, **options)
         if replace and (update or not name or not inputs):
             raise UsageError(
@@ -170,9 +170,9 @@ class JobCommands(Commands):
                 " job of that name is deleted, and these files are counted anew"
             )
         if update:
-            change = partial(revise_job.update, request=request)
-            return revising.revise(inventory, change, listener, top=words, wait=wait)
-        return jobs.start_job(inventory, request, listener, top=words, wait=wait, anew=replace)
+            change = partial(revisions.update, request=request)
+            return revise_job.revise(inventory, change, listener, top=words, wait=wait)
+        return start_job.start_job(inventory, request, listener, top=words, wait=wait, anew=replace)
 
     @command
     def stream(
@@ -193,10 +193,10 @@ class JobCommands(Commands):
 
         Example: fab stream --input '/data/books/**/*.txt' --rate 50 --loop --duration 60
         """
-        from faultline.control.jobs import input_patterns
-        from faultline.control.jobs.options import job_request
-        from faultline.control.operations import stream
-        from faultline.control.stream.options import as_stream, stream_options
+        from faultline.jobs import run_stream
+        from faultline.jobs.planning import input_patterns
+        from faultline.jobs.planning.options import job_request
+        from faultline.jobs.stream.options import as_stream, stream_options
 
         inventory, inputs = self._open(), listed(input, None)
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
@@ -212,8 +212,8 @@ class JobCommands(Commands):
         )  # fmt: skip
         request = as_stream(inventory, job, settings)
         if options.get("rate") == "max":
-            return stream.highest_rate(inventory, request, self._listener)
-        return stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
+            return run_stream.highest_rate(inventory, request, self._listener)
+        return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
 
     @command
     def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
@@ -221,7 +221,7 @@ class JobCommands(Commands):
 
         Example: fab end-stream --job clicks
         """
-        from faultline.control.operations.stream import end_stream
+        from faultline.jobs.run_stream import end_stream
 
         return end_stream(self._open(), job or "")
 
@@ -254,26 +254,26 @@ class JobCommands(Commands):
 
         Example: fab map-reduce --app grep --arg pattern=whale --input '/data/*' --output found
         """
-        from faultline.control.operations import map_reduce
+        from faultline.jobs import run_map_reduce
 
         inputs, arguments = listed(input, None), listed(arg, None)
         for name, value in (("app", app), ("input", inputs), ("output", output)):
             if not value:
                 raise UsageError(f"--{name} is missing; see: fab --help map-reduce")
-        file = map_reduce.app_file(str(app))
+        file = run_map_reduce.app_file(str(app))
         if engine != "cluster":
             for name in sorted(options.keys() & {"name", "no_speculation", "task_timeout"}):
                 raise UsageError(f"--{name.replace('_', '-')}: only with --engine cluster")
             values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
             values |= {"engine": engine, "address": address, "keep": keep}
-            return map_reduce.on_this_machine(values, self._listener)
+            return run_map_reduce.on_this_machine(values, self._listener)
         if address or keep:
             raise UsageError(f"--{'address' if address else 'keep'}: not with --engine cluster")
-        from faultline.control.mapreduce.request import request
+        from faultline.jobs.mapreduce.request import request
 
         inventory = self._open()
         job = request(inventory, file, inputs, str(output), arg=arguments, **options)
-        return map_reduce.on_cluster(inventory, job, self._listener)
+        return run_map_reduce.on_cluster(inventory, job, self._listener)
 
     @command
     def retract(
@@ -289,13 +289,13 @@ class JobCommands(Commands):
 
         Example: fab retract --input '/data/books/draft-*.txt' --job books
         """
-        from faultline.control.jobs import input_patterns, revise_job
-        from faultline.control.operations.revising import revise
+        from faultline.jobs.planning import input_patterns, revisions
+        from faultline.jobs.revise_job import revise
 
         inventory = self._open()
         if not (inputs := listed(input, None)):
             raise UsageError("--input is missing: name the files to retract, --input '/path/*.txt'")
-        change = partial(revise_job.retract, name=job or "", pattern=input_patterns.joined(inputs))
+        change = partial(revisions.retract, name=job or "", pattern=input_patterns.joined(inputs))
         return revise(inventory, change, self._listener, wait=not no_wait)
 
     @command
@@ -304,7 +304,7 @@ class JobCommands(Commands):
 
         Example: fab retry-dead --job books
         """
-        from faultline.control.operations.revising import retry_dead
+        from faultline.jobs.revise_job import retry_dead
 
         return retry_dead(self._open(), job or "")
 
@@ -316,7 +316,7 @@ class JobCommands(Commands):
 
         Example: fab jobs --json
         """
-        from faultline.control.operations.job_list import jobs
+        from faultline.jobs.list_and_delete import jobs
 
         return jobs(self._open())
 
@@ -337,7 +337,7 @@ class JobCommands(Commands):
 
         Example: fab delete-job --older-than 7d
         """
-        from faultline.control.operations.job_list import delete_job, delete_old
+        from faultline.jobs.list_and_delete import delete_job, delete_old
 
         inventory = self._open()
         if [job, older_than, all_but].count(None) != 2 or job == "":
@@ -357,7 +357,7 @@ class JobCommands(Commands):
 
         Example: fab cancel-job --job books
         """
-        from faultline.control.operations.job_list import delete_job
+        from faultline.jobs.list_and_delete import delete_job
 
         inventory = self._open()
         if not job:

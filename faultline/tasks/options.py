@@ -7,7 +7,7 @@ from datetime import timedelta
 from inspect import Parameter
 from typing import Annotated, Any
 
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from faultline.control import options as allowed
+from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
 from faultline.tasks.options import (
     File,
@@ -14,20 +14,20 @@ from faultline.tasks.options import (
     Text,
     Value,
 )
-from provision.exit_codes import UsageError
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import listed
 from provision.named_inventory import named_host, named_hosts
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 if TYPE_CHECKING:
-    from faultline.control.operations.record_history import Recorded
-    from faultline.control.operations.repair import Transfer
-    from faultline.control.operations.runs import Runs, Timeline
-    from faultline.control.operations.stream import Windows
-    from faultline.control.operations.words import Counts
-    from faultline.control.read_repair import Repair
-    from faultline.control.verify import Verdict
+    from faultline.counts.comparison import Verdict
+    from faultline.counts.words import Counts
+    from faultline.jobs.run_stream import Windows
+    from faultline.observe.runs import Runs, Timeline
+    from faultline.replicas.merge_counters import Transfer
+    from faultline.replicas.read_repair import Repair
+    from faultline.runs.record_history import Recorded
 
 Replicas = Annotated[Hosts, "ask these replicas: h3, or h1,h3 (default: the first that answers)"]
 Each = Annotated[bool, "ask each replica, and show their counts side by side"]
@@ -71,7 +71,7 @@ class ResultCommands(Commands):
 
         Example: fab top --limit 25
         """
-        from faultline.control.operations.words import top
+        from faultline.counts.words import top
 
         inventory = self._open_counting()
         rows = allowed.ROWS.optional("--limit", limit, inventory.job.top)
@@ -101,7 +101,7 @@ class ResultCommands(Commands):
 
         Example: fab count --words 'the of'
         """
-        from faultline.control.operations.words import count
+        from faultline.counts.words import count
 
         inventory = self._open_counting()
         hosts, each = _to_ask(inventory, host, each)
@@ -127,7 +127,7 @@ class ResultCommands(Commands):
 
         Example: fab windows --job clicks
         """
-        from faultline.control.operations.stream import windows
+        from faultline.jobs.run_stream import windows
 
         return windows(self._open(), job or "", allowed.WORDS.optional("--limit", limit, 5))
 
@@ -147,7 +147,7 @@ class ResultCommands(Commands):
 
         Example: fab verify --job books
         """
-        from faultline.control.operations.verify import verify
+        from faultline.counts.verify import verify
 
         inventory = self._open_counting()
         lost = _replicas(inventory, "--without", without or None)
@@ -171,7 +171,7 @@ class ResultCommands(Commands):
 
         Example: fab read-repair --from h1 --to h2,h3
         """
-        from faultline.control.operations.repair import read_repair
+        from faultline.replicas.merge_counters import read_repair
 
         inventory = self._open_counting()
         sources = _replicas(inventory, "--from", from_ or None)
@@ -196,7 +196,7 @@ class ResultCommands(Commands):
 
         Example: fab merge-counters --export h1 --file state.sqlite
         """
-        from faultline.control.operations import repair
+        from faultline.replicas import merge_counters
 
         inventory = self._open_counting()
         given = {
@@ -209,14 +209,14 @@ class ResultCommands(Commands):
         used = {option for option, value in given.items() if value is not None}
         targets = _replicas(inventory, "--to", to)
         if used == {"--from", "--to"}:
-            return repair.merge(
+            return merge_counters.merge(
                 inventory, job or "", _replicas(inventory, "--from", from_), targets
             )
         if used == {"--export", "--file"}:
             source = named_host(inventory, "--export", export, inventory.replicas)
-            return repair.export(inventory, job or "", source.name, Path(file or ""))
+            return merge_counters.export(inventory, job or "", source.name, Path(file or ""))
         if used == {"--import", "--to"}:
-            return repair.merge_file(
+            return merge_counters.merge_file(
                 inventory, job or "", Path(import_ or ""), targets, self._listener
             )
         raise UsageError(
@@ -237,7 +237,7 @@ class ResultCommands(Commands):
 
         Example: fab record-history kv.jsonl
         """
-        from faultline.control.operations.record_history import record_history
+        from faultline.runs.record_history import record_history
 
         inventory = self._open()
         if not file:
@@ -255,7 +255,7 @@ class ResultCommands(Commands):
 
         Example: fab runs --delete books-20261121-163542
         """
-        from faultline.control.operations import runs
+        from faultline.observe import runs
 
         inventory = self._open(reaches_hosts=False)
         return (
@@ -277,7 +277,7 @@ class ResultCommands(Commands):
 
         Example: fab timeline --job books
         """
-        from faultline.control.operations.runs import timeline
+        from faultline.observe.runs import timeline
 
         if run and job:
             raise UsageError("--run and --job exclude each other: choose one")

@@ -22,8 +22,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import ClassVar
 
-from provision.exit_codes import CommandError
 from provision.inventory.model import Host
+from provision.reporting.exit_codes import CommandError
 from provision.system_programs import PATH
 
 # Logins have different environments on different hosts; supervised programs must not.

@@ -15,7 +15,7 @@ from provision import own_namespaces
 from provision.connect.contract import ConnectionFailed
 from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Host
-from provision.output import sudo_command
+from provision.reporting.output import sudo_command
 
 NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000

@@ -19,10 +19,10 @@ from zlib import crc32
 
 from provision import own_namespaces, system_programs
 from provision.connect.factory import abilities
-from provision.exit_codes import UsageError
 from provision.inventory.checks import SOCKET_PATH_BYTES
 from provision.inventory.model import Inventory
 from provision.inventory.schema import DEFAULT_DATA
+from provision.reporting.exit_codes import UsageError
 
 #: The file that marks a folder as made by provision: without it, destroy removes nothing. That of
 #: a cluster of plain processes contains the word LOOPBACK.

@@ -17,14 +17,15 @@ from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.destroy import removal
 from provision.exclusive import cluster_lock, exclusive_hosts
-from provision.exit_codes import CommandError
-from provision.host import disk, facts, namespaces
+from provision.host import disk, namespaces
+from provision.host.gathering import facts
 from provision.host.layout import ROSTER
 from provision.host.operations import MACHINE_LOCK
 from provision.host.server_commands import python
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
 from provision.report import Reporter, Tally
+from provision.reporting.exit_codes import CommandError
 
 #: Time limits in seconds; removing a host with thousands of jobs takes minutes on a busy machine.
 ROSTER_SECONDS, STEP_SECONDS = 60, 600

@@ -9,7 +9,7 @@ from __future__ import annotations
 from shlex import quote
 
 from provision.connect.placement import MARK
-from provision.host.fact_commands import OURS
+from provision.host.gathering.fact_commands import OURS
 from provision.host.layout import unit_name, unit_path, user_comment
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory

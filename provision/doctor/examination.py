@@ -33,12 +33,12 @@ from provision.doctor.trials import (
     raft_trials,
 )
 from provision.host import server_commands
-from provision.host.fact_commands import machine_facts, needed_programs
-from provision.host.facts import Facts, version
+from provision.host.gathering.fact_commands import machine_facts, needed_programs
+from provision.host.gathering.facts import Facts, version
 from provision.host.site import REDIS_AT_LEAST, dotted
 from provision.host.supervisord.supervision import faults_program
 from provision.inventory.model import Host, Inventory
-from provision.output import sudo_command
+from provision.reporting.output import sudo_command
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)

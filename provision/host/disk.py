@@ -11,10 +11,10 @@ from dataclasses import replace
 from provision.build.cache import PACKAGES
 from provision.host import server_commands
 from provision.host.actions import Action, Command, PreconditionError
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from provision.host.supervisord.supervision import RELOAD, faults_program, terminate
 from provision.inventory.model import Host, Inventory
-from provision.output import sudo_command
+from provision.reporting.output import sudo_command
 
 MOVE_SECONDS = 3600
 

@@ -15,8 +15,8 @@ from dataclasses import replace
 from provision import system_programs
 from provision.connect.placement import MARK
 from provision.host.actions import Action, Command, NoOp, PreconditionError, WriteFile
-from provision.host.fact_commands import unused_script
-from provision.host.facts import Facts
+from provision.host.gathering.fact_commands import unused_script
+from provision.host.gathering.facts import Facts
 
 # Hosts that share a machine change it one at a time. The lock is on a folder that every machine
 # has, so no lock file remains.

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from provision.connect.contract import OUTPUT_CHARACTERS, CommandFailed, Connector, ConnectorError
 from provision.host.actions import Action, Command, NoOp, Step, WriteFile
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from provision.report import Reporter, Tally
 
 

@@ -13,7 +13,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from provision.host.redis_users import USERS
 
 RANDOM_BYTES = 32

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from provision.host import operations, templates
 from provision.host.actions import Action
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from provision.host.layout import secret_path
 from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.model import Host, Inventory

@@ -20,10 +20,10 @@ from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import abilities
 from provision.connect.placement import LOOPBACK
-from provision.host import disk, operations, programs, sentinel, server_commands, templates, view
+from provision.host import disk, operations, sentinel, server_commands, templates
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
-from provision.host.fact_commands import redis_failure
-from provision.host.facts import Facts
+from provision.host.gathering.fact_commands import redis_failure
+from provision.host.gathering.facts import Facts
 from provision.host.layout import (
     CREDENTIALS,
     FORMAT,
@@ -37,6 +37,7 @@ from provision.host.layout import (
     user_comment,
 )
 from provision.host.plan import Stage
+from provision.host.programs import steps, view
 from provision.host.redis_users import PROGRAMS, USERS, commands
 from provision.host.secrets import Secrets
 from provision.host.supervisord import supervision
@@ -164,7 +165,7 @@ class Site:
             yield Step("secrets")
             yield from self._secret_files(facts, readers)
         yield Step("configuration")
-        yield from programs.files(facts, self.inventory, self.host, group, self._packages(facts))
+        yield from steps.files(facts, self.inventory, self.host, group, self._packages(facts))
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
         config = operations.file(
@@ -189,7 +190,7 @@ class Site:
         yield from config
         names = rosters.roster_file([*self.inventory.hosts, *self.orphans])
         yield from operations.file(facts, f"{etc}/{ROSTER}", names)
-        for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
+        for name, handler in (("steps.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = templates.render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
         if self._unit(facts):

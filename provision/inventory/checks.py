@@ -11,9 +11,9 @@ import os
 from pathlib import Path
 from typing import Any
 
-from provision.exit_codes import UsageError
 from provision.inventory.credentials import read_credentials
 from provision.inventory.schema import DEFAULT_DATA, LOCAL
+from provision.reporting.exit_codes import UsageError
 
 #: The smallest number of hosts that keeps a majority when one is gone.
 WAIT_HOSTS = 3

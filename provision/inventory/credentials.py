@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from provision.exit_codes import UsageError
-from provision.text_file import read_text
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.text_file import read_text
 
 _LINE = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
 _COMMENT = r"(?:\s+#.*)?"

@@ -12,14 +12,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from provision.exit_codes import UsageError
 from provision.inventory.checks import check_across, resolve
 from provision.inventory.credentials import read_credentials
 from provision.inventory.fields import nearest, read_table
 from provision.inventory.programs import Program, read_programs
 from provision.inventory.schema import DEFAULT_DATA, LOCAL, NETNS_HOST, SSH_HOST, SSH_ONLY, TABLES
 from provision.own_namespaces import is_only_user
-from provision.text_file import parse_toml, read_text
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.text_file import parse_toml, read_text
 
 
 class InventoryError(UsageError):

@@ -13,7 +13,7 @@ from datetime import timedelta
 from os import PathLike
 from typing import Generic, TypeVar
 
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 
 #: An option as typed in; None if it was left out.
 Typed = str | None

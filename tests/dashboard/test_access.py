@@ -6,7 +6,7 @@ import pytest
 
 from faultline.dashboard.access import refusal
 from faultline.dashboard.app import allowed
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 
 TOKEN = "a-token-of-some-length"
 PAGE = {"host": "127.0.0.1:8787"}

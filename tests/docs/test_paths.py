@@ -96,7 +96,7 @@ def test_what_is_missing_is_found() -> None:
     text = """
 Read [this](docs/nowhere.md), [that](docs/guide.md#nothing), [here](docs/guide.md#first-count),
 `wc/core/config.py`, `wc/kernel/`, `wc.core.config`, `wc.config`,
-`faultline.control.jobs.job_start.start`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
+`faultline.jobs.planning.submission.start`, `etc/wc.json`, `fab status`, `schema.lua`, `nothing.h`.
 
     fab no-such-task --all
 """

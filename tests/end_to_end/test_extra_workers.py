@@ -26,7 +26,7 @@ WISH = """
 import sys, time
 from pathlib import Path
 from wc.core import config
-from wc.driver.worker_scale import WorkerScale
+from wc.driver.queueing.worker_scale import WorkerScale
 scale = WorkerScale(config.load(Path(sys.argv[1])))
 while True:
     scale.request_workers(int(sys.argv[2]))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.control.deal_files import FILES_PER_SPLIT
+from faultline.jobs.planning.deal_files import FILES_PER_SPLIT
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import (
     admin,
@@ -27,7 +27,7 @@ from tests.end_to_end.support import (
 from tests.large import large
 from tests.netns import TestCluster
 from wc.backends.redis.keys import JobKeys
-from wc.driver.outbox import BACKLOG_FILES, ENQUEUE_FILES
+from wc.driver.queueing.outbox import BACKLOG_FILES, ENQUEUE_FILES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
 MB = 1_000_000

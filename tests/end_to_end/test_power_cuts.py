@@ -23,9 +23,9 @@ from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import JOB_SECONDS, count_of, same, stopped, workers
 from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll
 from wc.counts.delta import pack
-from wc.jobs import manifest_file
 from wc.jobs.folder import JobFolder
-from wc.replication.delta_archive import Archive
+from wc.jobs.manifests import manifest_file
+from wc.replication.bases.delta_archive import Archive
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]
 

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 import toml
 
-from faultline.control.runs.recording import csv_text
-from faultline.control.runs.seconds import rows_since, seconds
-from tests.control.runs import streams
+from faultline.jobs.progress.recording import csv_text
+from faultline.runs.seconds import rows_since, seconds
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import answer_of, job_files, start, stopped, until, workers
 from tests.netns import TestCluster
+from tests.runs import streams
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("jobs")]
 

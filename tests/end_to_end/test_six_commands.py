@@ -17,8 +17,8 @@ import redis
 
 import faultline
 from cgroups.detect import hierarchy
-from faultline.control.cluster import Cluster
-from faultline.control.jobs.job_state import JobState, ask, job_state, latest
+from faultline.jobs.state.job_state import JobState, ask, job_state, latest
+from faultline.wc_client.hosts import Cluster
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import inside, stopped, workers
 from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll

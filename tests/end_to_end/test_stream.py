@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import faultline
-from faultline.control.stream import max_rate
+from faultline.jobs.stream import max_rate
 from tests.end_to_end.support import (
     answer_of,
     count_of,

@@ -15,7 +15,7 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import all_experiments
 from faultline.experiments.own import load
 from faultline.experiments.running import run
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.experiments.scripted_meter import ScriptedMeter
 from tests.netns import CHECKOUT, poll

@@ -9,8 +9,8 @@ import pytest
 import faultline
 from faultline.chaos import scenario
 from faultline.faults.kinds.crash import REACHED
-from provision.exit_codes import UsageError
 from provision.inventory.model import load
+from provision.reporting.exit_codes import UsageError
 from tests.netns import TestCluster
 
 

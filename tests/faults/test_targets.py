@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from faultline.core_cluster import CoreCluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults import table
 from faultline.faults.kind import ANY
 from faultline.faults.kinds.crash import POINTS
 from faultline.faults.options import Request
 from faultline.faults.targets import select
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
-from provision.result import Listener
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
 from tests.netns import write_inventory
 from wc.worker.crash_points import NAMES
 

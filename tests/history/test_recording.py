@@ -15,7 +15,7 @@ import pytest
 
 import faultline
 from faultline.history.operation import read
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
 
 
 def test_what_no_client_hears_may_have_happened() -> None:

@@ -14,8 +14,8 @@ import os, signal, threading
 from contextlib import nullcontext
 from pathlib import Path
 from unittest import mock
-from faultline.control.operations import logs
-from provision.printer import Printer
+from faultline.observe import logs
+from provision.reporting.printer import Printer
 
 main = threading.get_native_id()
 

@@ -13,10 +13,10 @@ from faultline.chaos import scenario
 from faultline.chaos.judgement import lines
 from faultline.chaos.leftovers import remove_job
 from faultline.chaos.scenario import Scenario, Step
+from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments import text
 from faultline.history.operation import UNKNOWN, read
-from faultline.own_cluster import own_cluster
-from provision.exit_codes import handle_interruptions
+from provision.reporting.exit_codes import handle_interruptions
 from tests.netns import TestCluster, poll
 from tests.soak.leftovers import leftovers
 from tests.soak.options import options

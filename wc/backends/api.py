@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from wc.jobs.splits import Split
+from wc.jobs.manifests.splits import Split
 
 
 class Unavailable(Exception):

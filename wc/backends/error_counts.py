@@ -19,7 +19,7 @@ from typing import Any
 
 import redis
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 
 #: {replica: {kind: {"count", "text": last error, "at": its time, seconds since the epoch}}}
 Counts = dict[str, dict[str, dict[str, Any]]]

@@ -17,8 +17,8 @@ from wc.backends.api import Unavailable
 from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
-from wc.core import pacing
 from wc.core.config import Config
+from wc.core.flow import pacing
 
 T = TypeVar("T")
 

@@ -15,14 +15,14 @@ from typing import Any
 from wc.cli.follow import watch
 from wc.core import work_log, worker_files
 from wc.core.config import Config
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs import expand, globs, record_batches, sample, split_reader
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced
 from wc.inputs.storage import StorageError
 from wc.jobs import plan_progress, submission
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import InputFile, ManifestError
+from wc.jobs.manifests.manifest import InputFile, ManifestError
 from wc.jobs.planning import entries_of, first_manifest
 from wc.jobs.spec import SpecError
 from wc.stream import ended

@@ -12,8 +12,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from wc.core import pacing
 from wc.core.config import Config
+from wc.core.flow import pacing
 from wc.jobs import tombstones
 from wc.jobs.folder import JobFolder
 

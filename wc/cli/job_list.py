@@ -11,7 +11,7 @@ from wc.core.config import Config
 from wc.core.records import ListedJob
 from wc.jobs import host_jobs
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import ManifestError
+from wc.jobs.manifests.manifest import ManifestError
 
 
 def job_list(config: Config, replica: Replica) -> dict[str, Any]:

@@ -20,15 +20,16 @@ from wc.cli.file_commands import Answer
 from wc.cli.job_list import job_list
 from wc.cli.top import top
 from wc.core.config import Config
-from wc.core.links import without_secret
-from wc.jobs import host_jobs, manifest_file, tombstones
+from wc.core.files.links import without_secret
+from wc.jobs import host_jobs, tombstones
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest, ManifestError
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest, ManifestError
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec, SpecError
-from wc.jobs.stream_manifest import StreamManifest
 from wc.replication import checkpoints
-from wc.replication.delta_archive import Archive
-from wc.replication.delta_search import lacking_deltas
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.delta_search import lacking_deltas
 from wc.replication.job_deletion import delete
 from wc.replication.repair_jobs import repair_jobs
 from wc.transfer.export import export

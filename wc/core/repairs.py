@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from wc.core import json_lines
+from wc.core.files import json_lines
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"

@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from wc.core import atomic_file, worker_files
+from wc.core import worker_files
+from wc.core.files import atomic_file
 
 #: Number of latest batches that stay by themselves, and of latest jobs whose sums stay.
 BATCHES, JOBS = 200, 100

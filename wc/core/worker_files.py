@@ -8,7 +8,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 
 FOLDER = ".workers"
 #: Part of the command line of every worker.

@@ -15,8 +15,8 @@ from contextlib import suppress
 from wc.backends.api import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
-from wc.core import pacing
 from wc.core.config import Config
+from wc.core.flow import pacing
 from wc.replication import checkpoints
 
 log = logging.getLogger(__name__)

@@ -29,13 +29,13 @@ from wc.driver.job_loop import JobRun
 from wc.driver.job_restore import publish_earlier_jobs, restore
 from wc.jobs import wakeup_pipe
 from wc.jobs.folder import JobFolder, folders
-from wc.jobs.manifest import ManifestError
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
+from wc.replication.bases.compaction import compact
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.next_base import BaseChanged, BaseTooLarge
+from wc.replication.bases.shared_compaction import SharedCompaction
 from wc.replication.job_deletion import JobDeletion
-from wc.replication.next_base import BaseChanged, BaseTooLarge
-from wc.replication.shared_compaction import SharedCompaction
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ every dot is settled, the replicas agree, and this host's replica has published 
 turn compares the replicas and does what is missing. So the same loop starts a job, resumes it after
 the driver died, and puts back what a Redis lost.
 
-The driver adopts origins that are away (wc/driver/adoption.py): their splits go through outboxes
+The driver adopts origins that are away (queueing/adoption.py): their splits go through outboxes
 here. The job then ends without the replicas that are away, which catch up later.
 """
 
@@ -20,25 +20,28 @@ from typing import Any
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import atomic_file, pacing, repairs
+from wc.core import repairs
 from wc.core.config import Config
+from wc.core.files import atomic_file
+from wc.core.flow import pacing
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
-from wc.driver.adoption import Adoption
 from wc.driver.loss_watch import LostSplitCounter
 from wc.driver.mid_job_compaction import MidJobCompaction
-from wc.driver.outbox import Outbox
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
+from wc.driver.queueing.adoption import Adoption
+from wc.driver.queueing.outbox import Outbox
+from wc.driver.queueing.stream_outbox import StreamOutbox
 from wc.driver.replaced_files import ReplacedFiles
-from wc.driver.stream_outbox import StreamOutbox
 from wc.driver.sum_leader import Sum, SumLeadership
-from wc.jobs import losses, manifest_file
+from wc.jobs import losses
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest, ManifestError
-from wc.jobs.stream_manifest import StreamManifest
-from wc.replication.damaged_counts import remove_damaged
-from wc.replication.delta_archive import Archive
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest, ManifestError
+from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.replication.bases.damaged_counts import remove_damaged
+from wc.replication.bases.delta_archive import Archive
 from wc.replication.merged_view import View
 from wc.replication.read_repair import Repair, Report
 from wc.stream import left_out

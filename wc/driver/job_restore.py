@@ -18,9 +18,10 @@ from contextlib import suppress
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core.config import Config
-from wc.jobs import manifest_file, tombstones
+from wc.jobs import tombstones
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import ManifestError
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.replication.job_deletion import known_jobs
 from wc.replication.merged_view import View

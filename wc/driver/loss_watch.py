@@ -18,7 +18,7 @@ from wc.core import bitmap
 from wc.crdt.status import OriginStatus
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 
 log = logging.getLogger(__name__)
 

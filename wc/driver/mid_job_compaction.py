@@ -11,10 +11,10 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.jobs.spec import JobSpec
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
-from wc.replication.next_base import BaseChanged, BaseTooLarge
-from wc.replication.shared_compaction import SharedCompaction
+from wc.replication.bases.compaction import compact
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.next_base import BaseChanged, BaseTooLarge
+from wc.replication.bases.shared_compaction import SharedCompaction
 
 log = logging.getLogger(__name__)
 

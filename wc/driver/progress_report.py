@@ -11,7 +11,7 @@ from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.status import JobStatus
-from wc.driver.outbox import Outbox
+from wc.driver.queueing.outbox import Outbox
 from wc.jobs.folder import JobFolder
 from wc.replication.progress import ProgressReader
 from wc.stream.recorder import Recorder

@@ -11,9 +11,9 @@ import logging
 from collections import Counter
 
 from wc.backends.replica_set import ReplicaSet
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs.replaced import inode_changed_ns
-from wc.jobs.manifest import InputFile, Manifest
+from wc.jobs.manifests.manifest import InputFile, Manifest
 
 log = logging.getLogger(__name__)
 

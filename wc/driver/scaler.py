@@ -3,7 +3,7 @@
     python -I -m wc.driver.scaler
 
 supervisord runs the scaler as root, and passes it the requests that the driver prints
-(wc/driver/worker_scale.py). So the driver has no power over supervisord: it can request a number of
+(queueing/worker_scale.py). So the driver has no power over supervisord: it can request a number of
 workers, and nothing else. A request lasts for REQUEST_SECONDS, so those of a dead driver end. Of
 several streams' requests, the largest counts. Imports only the standard library and supervisord.
 """

@@ -18,7 +18,7 @@ from wc.inputs import storage, tables
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import compression
 from wc.inputs.not_utf8 import conversion, not_utf8
-from wc.jobs.splits import Compression
+from wc.jobs.manifests.splits import Compression
 from wc.text.charset import is_wide, likely_encoding
 
 #: Number of first bytes that are examined.

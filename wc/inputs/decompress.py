@@ -16,7 +16,7 @@ import zlib
 from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
-from wc.jobs.splits import Compression
+from wc.jobs.manifests.splits import Compression
 
 if sys.version_info >= (3, 14):
     from compression import zstd

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from wc.jobs.splits import Compression
+from wc.jobs.manifests.splits import Compression
 
 #: A byte order mark in UTF-8.
 MARK = b"\xef\xbb\xbf"

@@ -14,13 +14,13 @@ from collections.abc import Callable, Collection, Iterable
 from operator import itemgetter
 from pathlib import Path
 
-from wc.core.printable import printable
-from wc.core.user_paths import FILE, is_literal, unescape
+from wc.core.files.printable import printable
+from wc.core.files.user_paths import FILE, is_literal, unescape
 from wc.inputs import beginning, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand_url import expand_url
 from wc.inputs.walk import Walk
-from wc.jobs.manifest import InputFile
+from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
 
 #: Maximum number of files or folders that an error message names.

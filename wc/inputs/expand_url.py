@@ -8,11 +8,11 @@ from contextlib import contextmanager, suppress
 from itertools import takewhile
 from typing import Any
 
-from wc.core.links import is_link, without_secret
-from wc.core.user_paths import is_literal, unescape
+from wc.core.files.links import is_link, without_secret
+from wc.core.files.user_paths import is_literal, unescape
 from wc.inputs import beginning, globs, storage
 from wc.inputs.decompress import DECOMPRESSORS
-from wc.jobs.manifest import InputFile
+from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
 
 #: Maximum number of files that are examined at once; each takes a connection.

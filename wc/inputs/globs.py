@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from wc.core.links import is_link, without_secret
-from wc.core.user_paths import MAGIC, is_literal, unescape
+from wc.core.files.links import is_link, without_secret
+from wc.core.files.user_paths import MAGIC, is_literal, unescape
 
 #: Matches any number of folders that are not hidden.
 FOLDERS = r"(?:[^./][^/]*/)*"

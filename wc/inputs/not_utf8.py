@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import shlex
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import compression
-from wc.jobs.splits import Compression
+from wc.jobs.manifests.splits import Compression
 from wc.text.charset import likely_encoding
 
 #: Number of bytes that tell an encoding.

@@ -12,7 +12,7 @@ import os
 import re
 from collections.abc import Callable, Iterator
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.text.csv_header import BadRecord, Header, find_header
 from wc.text.tweets_csv import LONGEST_RECORD
 

@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterable
 
 from wc.inputs import storage
-from wc.jobs.manifest import InputFile
+from wc.jobs.manifests.manifest import InputFile
 
 
 def inode_changed_ns(file: InputFile) -> int:

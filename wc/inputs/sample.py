@@ -9,7 +9,7 @@ from __future__ import annotations
 import fcntl
 from pathlib import Path
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 

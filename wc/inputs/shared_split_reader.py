@@ -12,7 +12,7 @@ from bisect import bisect_right
 from collections.abc import Generator, Iterator
 
 from wc.inputs.split_reader import PIECE_BYTES, InputChanged, require_unchanged
-from wc.jobs.splits import SharedFile, SharedSplit
+from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 
 class SharedSplitReader(Iterator[bytes]):

@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from io import BufferedReader
 from typing import Any, BinaryIO, cast
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs import encodings, record_batches, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
-from wc.jobs.manifest import InputFile
-from wc.jobs.splits import FileSplit, SharedFile
+from wc.jobs.manifests.manifest import InputFile
+from wc.jobs.manifests.splits import FileSplit, SharedFile
 from wc.text.split_boundaries import find_boundary
 
 PIECE_BYTES = 256 * 1024

@@ -19,7 +19,7 @@ from functools import cache, lru_cache
 from importlib import import_module
 from typing import Any, BinaryIO, NamedTuple, cast
 
-from wc.core.links import is_link, without_secret
+from wc.core.files.links import is_link, without_secret
 
 #: Fields that change with a file's content; stores have different ones. The first present counts.
 VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime", "created")

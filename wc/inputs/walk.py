@@ -13,7 +13,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 
-from wc.core.user_paths import is_literal, unescape
+from wc.core.files.user_paths import is_literal, unescape
 from wc.inputs.globs import name_regex
 
 #: Errors of a path that is no folder, or no longer exists.

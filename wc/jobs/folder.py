@@ -20,9 +20,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from wc.core import atomic_file
-from wc.jobs import manifest_file, tombstones, wakeup_pipe
-from wc.jobs.manifest import Manifest
+from wc.core.files import atomic_file
+from wc.jobs import tombstones, wakeup_pipe
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.planning import first_manifest
 from wc.jobs.spec import JobSpec, SpecError
 

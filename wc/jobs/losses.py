@@ -11,7 +11,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 
 #: Prefix of the files' names, before the process' name.
 _LOSSES = "losses."

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 
 NAME = ".planning.json"
 #: Seconds between two writes; seconds after which a file is ignored.

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from wc.jobs.manifest import Entry, InputFile, Manifest
-from wc.jobs.small_files import SHARED_BYTES, group_small_files
+from wc.jobs.manifests.manifest import Entry, InputFile, Manifest
+from wc.jobs.manifests.small_files import SHARED_BYTES, group_small_files
+from wc.jobs.manifests.splits import Compression, FileSplit
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import Compression, FileSplit
-from wc.jobs.stream_manifest import StreamManifest
 
 Share = dict[str, Any]
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
-from wc.jobs.schedule import Schedule
+from wc.jobs.manifests.schedule import Schedule
 
 #: At the in-flight limit, an input that is due waits, is dropped, or waits while more workers are
 #: started.

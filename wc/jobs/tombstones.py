@@ -12,7 +12,7 @@ import json
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 
 #: The name of a deleted job -> its origins, which are part of its Redis keys.
 Tombstones = Mapping[str, Collection[str]]

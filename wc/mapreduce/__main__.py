@@ -15,12 +15,12 @@ from pathlib import Path
 from tempfile import gettempdir
 from typing import Any
 
-from wc.core.user_paths import absolute, patterns
+from wc.core.files.user_paths import absolute, patterns
 from wc.inputs import storage
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
-from wc.jobs.manifest import Manifest
-from wc.jobs.small_files import group_small_files
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.small_files import group_small_files
 from wc.mapreduce import mit_lab_files, summary
 from wc.mapreduce.app import AppError, load
 from wc.mapreduce.app_output import STDERR, STDOUT, redirected

@@ -22,7 +22,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.mapreduce import imports
 from wc.mapreduce.encoding import NotEncodable, encode
 from wc.mapreduce.readers import READERS, place

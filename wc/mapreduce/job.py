@@ -24,8 +24,8 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from wc.core import atomic_file, json_lines
-from wc.jobs.splits import Split
+from wc.core.files import atomic_file, json_lines
+from wc.jobs.manifests.splits import Split
 from wc.mapreduce import runs
 from wc.mapreduce.app import FAILURES, App, load
 from wc.mapreduce.encoding import decode, decode_again, require_encodable

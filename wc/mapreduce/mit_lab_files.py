@@ -12,8 +12,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from wc.core.links import without_secret
-from wc.jobs.splits import FileSplit
+from wc.core.files.links import without_secret
+from wc.jobs.manifests.splits import FileSplit
 from wc.mapreduce import runs
 from wc.mapreduce.encoding import decode
 from wc.mapreduce.job import Job

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from wc.backends.replica_set import ReplicaSet
-from wc.jobs import manifest_file
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.splits import Split
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import Split
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.job import Job
 

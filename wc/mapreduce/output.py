@@ -17,8 +17,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
 
-from wc.core.atomic_file import replacing, sync_folder
-from wc.core.printable import printable
+from wc.core.files.atomic_file import replacing, sync_folder
+from wc.core.files.printable import printable
 from wc.inputs import storage
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"

@@ -17,13 +17,13 @@ from collections.abc import Callable, Iterator
 from io import BytesIO
 from typing import Any, BinaryIO
 
-from wc.core.links import without_secret
-from wc.core.printable import printable
+from wc.core.files.links import without_secret
+from wc.core.files.printable import printable
 from wc.inputs import encodings
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.not_utf8 import explain
 from wc.inputs.split_reader import BadInput, open_split
-from wc.jobs.splits import FileSplit, SharedSplit, Split
+from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
 
 #: Bytes that are read at once for lines.
 BLOCK_BYTES = 64 << 10

@@ -27,11 +27,11 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import config as configuration
 from wc.core import host_program, logs, repairs
 from wc.core.config import Config, ConfigError
-from wc.core.token_bucket import TokenBucket
+from wc.core.flow.token_bucket import TokenBucket
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
-from wc.replication.delta_archive import Archive
+from wc.replication.bases.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs
 from wc.replication.read_repair import Repair, Report
 from wc.replication.repair_stats import RepairStats

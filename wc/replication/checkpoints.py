@@ -21,8 +21,8 @@ import msgspec
 from wc.backends.api import Unavailable
 from wc.backends.redis import background_save
 from wc.backends.redis.replica import Replica
-from wc.core import atomic_file
 from wc.core.config import Config
+from wc.core.files import atomic_file
 
 NAME = ".checkpoints.json"
 #: Maximum number of checkpoints in the record, by default an hour's, and in ``history``.

@@ -19,7 +19,7 @@ from pathlib import Path
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.core import atomic_file
+from wc.core.files import atomic_file
 from wc.jobs import tombstones as on_disk
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones

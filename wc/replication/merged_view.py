@@ -14,7 +14,7 @@ from typing import Generic, Protocol, TypeVar
 
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
-from wc.core.delta_batches import batches
+from wc.core.flow.delta_batches import batches
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
 from wc.counts.kernel import Tally

@@ -10,7 +10,7 @@ from typing import Any
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.crdt.status import OriginStatus
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 
 
 class ProgressReader:

@@ -20,12 +20,12 @@ from wc.backends.api import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
-from wc.core.delta_batches import BATCH_BYTES, batches
-from wc.core.token_bucket import TokenBucket
+from wc.core.flow.delta_batches import BATCH_BYTES, batches
+from wc.core.flow.token_bucket import TokenBucket
 from wc.crdt.dot_sets import DotSets
-from wc.replication.damaged_counts import sound_base, sound_deltas
-from wc.replication.delta_archive import Archive
-from wc.replication.delta_search import search_deltas
+from wc.replication.bases.damaged_counts import sound_base, sound_deltas
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.delta_search import search_deltas
 from wc.replication.disputes import find_dispute
 from wc.replication.metadata_sync import sync_metadata
 

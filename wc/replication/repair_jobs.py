@@ -9,11 +9,11 @@ from pathlib import Path
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
-from wc.core.links import without_secrets
+from wc.core.files.links import without_secrets
 from wc.core.records import RepairResult
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
-from wc.replication.delta_archive import Archive
+from wc.replication.bases.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs
 from wc.replication.read_repair import Repair
 from wc.replication.side_by_side import SideBySide, quiet_statuses

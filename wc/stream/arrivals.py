@@ -32,12 +32,12 @@ from watchdog.events import (
 )
 from watchdog.observers.inotify import InotifyObserver
 
-from wc.core import json_lines
-from wc.core.printable import printable
+from wc.core.files import json_lines
+from wc.core.files.printable import printable
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError, failure_reason, inspect
-from wc.jobs.splits import FileSplit
-from wc.jobs.stream_manifest import StreamManifest
+from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.stream.left_out import LeftOut, is_temporary
 from wc.stream.watched_folder import cannot_watch, watch
 

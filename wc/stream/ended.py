@@ -9,10 +9,10 @@ from __future__ import annotations
 from contextlib import suppress
 
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Entry, InputFile, Manifest, entry_of
+from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, entry_of
+from wc.jobs.manifests.splits import FileSplit, Split
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import FileSplit, Split
-from wc.jobs.stream_manifest import StreamManifest
 from wc.stream import left_out
 
 

@@ -22,8 +22,8 @@ from wc.backends.api import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.stream import Stream
-from wc.jobs.stream_manifest import StreamManifest
 from wc.stream.arrivals import POLL_SECONDS, Arrivals
 
 log = logging.getLogger(__name__)

@@ -11,8 +11,8 @@ import os
 from pathlib import Path
 from typing import Any
 
-from wc.core import json_lines
-from wc.core.printable import printable
+from wc.core.files import json_lines
+from wc.core.files.printable import printable
 
 log = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """The recording of a job: one line of measurements per second, in the job's folder on each host.
 
-Timelines are drawn from it (faultline/control/runs/). Every job is recorded, also when nobody
+Timelines are drawn from it (faultline/runs/). Every job is recorded, also when nobody
 watches it, and while its Redis does not answer.
 """
 
@@ -19,7 +19,8 @@ from typing import Any
 
 from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
-from wc.core import atomic_file, json_lines, work_log, worker_files
+from wc.core import work_log, worker_files
+from wc.core.files import atomic_file, json_lines
 from wc.jobs.folder import JobFolder
 
 log = logging.getLogger(__name__)

@@ -23,7 +23,7 @@ from watchdog.events import (
 )
 from watchdog.observers.inotify import InotifyObserver
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs.expand import InputError
 
 #: Not the events of files that are only read: workers cause many. watchdog asks the kernel for

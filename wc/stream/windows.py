@@ -23,14 +23,14 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
-from wc.jobs import manifest_file
 from wc.jobs.folder import JobFolder
-from wc.jobs.schedule import TICK
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.schedule import TICK
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
-from wc.jobs.stream_manifest import StreamManifest
-from wc.replication.delta_archive import Archive
-from wc.replication.delta_search import search_deltas
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.delta_search import search_deltas
 
 #: Number of words that a window keeps.
 WORDS = 20

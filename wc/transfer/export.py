@@ -16,8 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from wc.backends.redis.replica import Replica
-from wc.core import atomic_file, bitmap
-from wc.core.delta_batches import batches
+from wc.core import bitmap
+from wc.core.files import atomic_file
+from wc.core.flow.delta_batches import batches
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.transfer.records import (

@@ -19,8 +19,8 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, repairs
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
-from wc.replication.delta_archive import Archive
-from wc.replication.delta_search import search_deltas
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.delta_search import search_deltas
 from wc.transfer.records import (
     Base,
     DeadSplit,

@@ -14,10 +14,10 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from wc.core.delta_batches import BATCH_BYTES, BATCH_DOTS
+from wc.core.flow.delta_batches import BATCH_BYTES, BATCH_DOTS
 from wc.counts import kernel
-from wc.jobs import manifest_file
-from wc.jobs.manifest import ManifestError
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
 from wc.transfer import state_file
 from wc.transfer.state_file import Row, StateError, damaged

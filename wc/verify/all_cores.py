@@ -23,7 +23,7 @@ from tempfile import TemporaryFile
 from threading import Lock
 from typing import IO
 
-from wc.core.links import without_secret
+from wc.core.files.links import without_secret
 from wc.inputs import storage
 from wc.verify import serial_count, word_table
 from wc.verify.serial_count import Part, Progress

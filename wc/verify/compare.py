@@ -18,12 +18,12 @@ import msgspec
 
 from wc.backends.api import Extent
 from wc.backends.redis.result_store import ResultStore
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.counts.kernel import Tally
 from wc.inputs import storage
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.jobs.stream_manifest import StreamManifest
 from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, serial_count, tweets, word_table

@@ -14,16 +14,16 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from wc.backends.api import Claim
-from wc.core.links import without_secret
-from wc.core.printable import printable
+from wc.core.files.links import without_secret
+from wc.core.files.printable import printable
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
 from wc.inputs.not_utf8 import explain
 from wc.inputs.shared_split_reader import SharedSplitReader
 from wc.inputs.split_reader import SplitReader
+from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import SharedSplit, Split
 from wc.text import tokenizers
 from wc.text.word_limit import LONGEST_WORD
 

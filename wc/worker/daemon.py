@@ -14,8 +14,9 @@ import time
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
-from wc.core import pacing, worker_files
+from wc.core import worker_files
 from wc.core.config import Config
+from wc.core.flow import pacing
 from wc.jobs.spec import JobSpec
 from wc.worker.crash_points import CrashPoints
 from wc.worker.open_jobs import OpenJobs

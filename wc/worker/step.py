@@ -26,8 +26,8 @@ from wc.backends.redis.replica import Replica
 from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
-from wc.core.background_call import BackgroundCall
 from wc.core.config import Config
+from wc.core.flow.background_call import BackgroundCall
 from wc.core.work_log import Work, WorkLog
 from wc.counts.compressed import compress
 from wc.jobs import losses

@@ -20,11 +20,11 @@ from typing import cast
 from wc.backends.api import Claim
 from wc.backends.replica_set import ReplicaSet
 from wc.core.config import Config
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.counts import delta
 from wc.jobs.folder import JobFolder
+from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import FileSplit
 from wc.mapreduce.job import Job
 from wc.mapreduce.on_cluster import job_of, map_task, splits_of
 from wc.worker import task_process

@@ -17,7 +17,7 @@ from contextlib import suppress
 from multiprocessing import parent_process
 from multiprocessing.connection import Connection
 
-from wc.core.printable import printable
+from wc.core.files.printable import printable
 from wc.inputs.split_reader import BadInput, InputChanged
 from wc.mapreduce.app import AppError
 from wc.mapreduce.job import Job

@@ -13,15 +13,15 @@ from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, Coverage
 from faultline.chaos.cuts.trial import tried
 from faultline.chaos.trials import trials
+from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cuts
-from faultline.own_cluster import own_cluster
 from provision.connect.factory import abilities
-from provision.exit_codes import UsageError
 from provision.named_inventory import open_inventory
-from provision.output import exit_on_broken_pipe
-from provision.printer import AnyResult, Printer
-from provision.result import Listener
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.output import exit_on_broken_pipe
+from provision.reporting.printer import AnyResult, Printer
+from provision.reporting.result import Listener
 
 #: Leases and adoption are short, so that a long cut takes only seconds.
 TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}

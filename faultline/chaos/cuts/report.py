@@ -10,8 +10,8 @@ from typing import Any
 
 from faultline.experiments.running import machine
 from faultline.faults.network.topology import Cut
-from provision.printer import AnyResult
-from provision.result import Result
+from provision.reporting.printer import AnyResult
+from provision.reporting.result import Result
 
 EXACT, INEXACT, UNKNOWN = "exact", "not exact", "unknown"
 COMMAND = "scripts/cut_sets"

@@ -10,7 +10,7 @@ from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.trials import SCENARIO, Runner
 from faultline.faults.network.topology import Cuts, representative
 from faultline.history.verdict import INVALID, VALID
-from provision.exit_codes import CommandError
+from provision.reporting.exit_codes import CommandError
 
 TRIES = 3
 #: Seconds of a short cut; and those that a long one goes on after lease and adoption.

@@ -9,7 +9,7 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, LOWER, about, figure
 from wc.backends.redis.work_queue import STRAGGLER_SECONDS
-from wc.driver.worker_scale import BUSY_SECONDS
+from wc.driver.queueing.worker_scale import BUSY_SECONDS
 
 #: Files a second, a fraction of what a small machine keeps up with.
 RATE = 100

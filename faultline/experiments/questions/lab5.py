@@ -8,12 +8,12 @@ from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
 
-from faultline.control.formats import format_size, plural
 from faultline.experiments.bed import HOSTS
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
+from provision.reporting.formats import format_size, plural
 from wc.counts import delta
 from wc.crdt.model import Dot, PNCounter
 from wc.transfer.records import Dots, read

@@ -17,10 +17,10 @@ from faultline.faults.options import Request
 from faultline.faults.remote import ANSWER_SECONDS
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector, run_as
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Typed, one_of, share
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 POINTS = (
     "after-claim",

@@ -17,11 +17,11 @@ from faultline.faults.kind import HOST, FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector
-from provision.exit_codes import UsageError
 from provision.host.disk import refusal
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 #: Time limit of a cut, which copies all of a disk's data, seconds.
 CUT_SECONDS = 600.0

@@ -17,10 +17,10 @@ from faultline.faults.options import Request
 from faultline.faults.targets import Target
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, duration
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 KILL = Kind("kill", "kills", loses_data=True, drawn_as="kill")
 KILL_WORKER = KILL.short("kill-worker", "worker", drawn_as="kill-worker")

@@ -22,7 +22,7 @@ from faultline.faults.report import NoEffectError, Report
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Host, Inventory
-from provision.result import Result
+from provision.reporting.result import Result
 
 #: A link is cut if no connection is made within this time, seconds.
 CONNECT_TIMEOUT = 0.6

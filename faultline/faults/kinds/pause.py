@@ -7,7 +7,7 @@ from faultline.faults.answers import Begun
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
-from provision.result import Result
+from provision.reporting.result import Result
 
 PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, drawn_as="pause")
 PAUSE_WORKER = PAUSE.short("pause-worker", "worker", ends="resume-worker", drawn_as="pause")

@@ -17,10 +17,10 @@ from faultline.faults.report import NoEffectError
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector
 from provision.connect.hosts import results_or_raise
-from provision.exit_codes import UsageError
 from provision.inventory import units
 from provision.inventory.units import Given
-from provision.result import Result
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Result
 
 SLOW = Kind("slow", "slows", ends="restore", lasts=True, drawn_as="slow", options="--cpu 10")
 SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_as="slow")

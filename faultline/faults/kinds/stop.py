@@ -11,7 +11,7 @@ from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import Request
 from faultline.faults.targets import Target
 from provision.host.supervisord.supervision import supervisorctl
-from provision.result import Result
+from provision.reporting.result import Result
 
 STOP = Kind("stop", "stops", ends="start", lasts=True, loses_data=True, drawn_as="stop")
 STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="stop-redis")

@@ -10,7 +10,7 @@ from faultline.faults.options import Request
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector, run_as
 from provision.host import server_commands
-from provision.result import Result
+from provision.reporting.result import Result
 
 WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
 #: If a wipe is interrupted, its timer kills the stopped Redis after this time, seconds.

@@ -9,10 +9,10 @@ from faultline.faults.network import stalls, topology
 from faultline.faults.network.partition import PartitionSpec
 from faultline.faults.network.topology import Cuts
 from faultline.faults.options import seed_of
-from provision.exit_codes import UsageError
 from provision.inventory import units
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Listed, Typed, listed
+from provision.reporting.exit_codes import UsageError
 
 PORT = units.count(1, 65535)
 RATE = r"[1-9]\d{0,5}(kbit|mbit|gbit)"

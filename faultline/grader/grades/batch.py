@@ -11,15 +11,15 @@ from dataclasses import replace
 
 import psutil
 
-from faultline.control.formats import format_duration, plural
 from faultline.grader.grades.records import Record, Store
 from faultline.grader.grading import Data, GradedRun, grade
 from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import Verdict
 from faultline.grader.own_count import OwnCount
+from faultline.grader.sandbox.task import Outcome
 from faultline.grader.surroundings import Surroundings
-from faultline.grader.task import Outcome
-from provision.exit_codes import CommandError
+from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import format_duration, plural
 
 
 def grade_all(

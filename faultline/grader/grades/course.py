@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from faultline.control.formats import plural
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.printed import Grades, Progress
@@ -17,7 +16,8 @@ from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
 from faultline.grader.surroundings import prepare
 from faultline.grader.tweets import make_data
-from provision.result import Result
+from provision.reporting.formats import plural
+from provision.reporting.result import Result
 
 
 def grade_folder(

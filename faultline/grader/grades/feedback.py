@@ -6,15 +6,15 @@ import shlex
 from collections.abc import Iterator, Mapping
 from textwrap import fill, indent
 
-from faultline.control.formats import plural
 from faultline.grader.cells import plain
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record, Result
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.judge import Verdict
-from faultline.grader.task import FAULTS, WORDS, WORDS_QUESTION
-from provision.output import with_program_name
+from faultline.grader.sandbox.task import FAULTS, WORDS, WORDS_QUESTION
+from provision.reporting.formats import plural
+from provision.reporting.output import with_program_name
 
 WIDTH = 100
 SUMMARY: Mapping[Result, str] = {

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from faultline.grader.task import FAULTS, WORDS
-from provision.exit_codes import UsageError
-from provision.text_file import parse_toml, read_text
+from faultline.grader.sandbox.task import FAULTS, WORDS
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.text_file import parse_toml, read_text
 
 #: The sign for points that nobody can give yet.
 UNKNOWN = "?"

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, TypedDict
 
-from faultline.control.formats import format_duration, format_size, plural
 from faultline.grader.cells import cells, plain
 from faultline.grader.grades.common_failure import common_failure
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record
 from faultline.grader.grading import GradedRun
-from provision.result import Listener, Result, reasons
+from provision.reporting.formats import format_duration, format_size, plural
+from provision.reporting.result import Listener, Result, reasons
 
 #: Lines of the output's end.
 LINES = 3

@@ -19,8 +19,8 @@ from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import Verdict
-from faultline.grader.task import WORDS
-from provision.exit_codes import UsageError
+from faultline.grader.sandbox.task import WORDS
+from provision.reporting.exit_codes import UsageError
 
 RUNS = "runs.jsonl"
 #: The result of a submission, or of its runs under one fault.

@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from faultline.control import user_file
 from faultline.grader.cells import cells
 from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import Record
 from faultline.grader.grades.settings import FEEDBACK, GRADES
-from faultline.grader.task import WORDS
+from faultline.grader.sandbox.task import WORDS
+from provision.user_files import user_file
 
 #: Characters and names that no file on Windows can have.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
 
-from faultline.control.formats import plural
 from faultline.grader.cells import plain
 from faultline.grader.intake.archives import ARCHIVES, FOREIGN, CannotUnpack, unpack
 from provision.build.cache import DATA
-from provision.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import plural
 
 #: The file that makes a folder a submission.
 WORKER = "worker.py"

@@ -12,8 +12,8 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from provision.host.actions import Action, Command, NoOp
-from provision.host.fact_commands import redis_failure
-from provision.host.facts import Facts
+from provision.host.gathering.fact_commands import redis_failure
+from provision.host.gathering.facts import Facts
 from provision.host.layout import EXTRA_WORKERS, SCALER
 
 RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed

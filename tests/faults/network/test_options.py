@@ -11,8 +11,8 @@ import pytest
 from faultline.faults.network import topology
 from faultline.faults.network.options import PartitionOptions, parse_partition
 from faultline.faults.network.partition import affected_hosts
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import UsageError
 from tests.netns import write_inventory
 
 HOSTS = ("h1", "h2", "h3")

@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from faultline.control.cluster import Cluster
-from faultline.control.jobs import job_start, specifying
 from faultline.faults.network import topology
+from faultline.jobs.planning import specifying, submission
+from faultline.wc_client.hosts import Cluster
 from tests.end_to_end.support import admin, applied, stopped, until, workers
 from tests.faults.network.wires import heal, partition
 from tests.netns import TestCluster
@@ -65,10 +65,10 @@ def begin(cluster: TestCluster, pattern: str, job: str) -> None:
     """Start a job of many splits, of which workers claim two at a time."""
     request = specifying.Request(pattern, job, "whitespace", "strict", SPLIT_BYTES, shared=True)
     with Cluster(cluster.inventory) as hosts:
-        shares = job_start.files_by_origin(hosts, request)
+        shares = submission.files_by_origin(hosts, request)
         spec = replace(specifying.specify(cluster.inventory, request, shares), batch=2)
-        job_start.prepare(hosts, job_start.submission(spec, shares), HOSTS)
-        job_start.activate(hosts, spec)
+        submission.prepare(hosts, submission.submission(spec, shares), HOSTS)
+        submission.activate(hosts, spec)
 
 
 def test_every_kind_of_cut_during_one_job(cluster: TestCluster, inputs: str) -> None:

@@ -14,8 +14,8 @@ import toml
 from faultline.chaos import scenario
 from faultline.faults.network.options import PartitionOptions, parse_partition
 from provision.connect import placement
-from provision.exit_codes import UsageError
 from provision.inventory.model import Inventory, load
+from provision.reporting.exit_codes import UsageError
 
 Place = Callable[..., Inventory]
 PROGRAM = {"name": "node", "command": "serve {address}:7000"}

@@ -15,7 +15,7 @@ import pytest
 
 from provision.host import operations
 from provision.host.actions import Command, WriteFile
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from tests.netns import poll
 
 LOCKED = """#!/bin/sh

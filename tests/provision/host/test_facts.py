@@ -9,9 +9,9 @@ from pathlib import Path
 
 import psutil
 
-from provision.host import facts
-from provision.host.fact_commands import MEMORY, listeners_script
-from provision.host.facts import Listener, PathFact, UserFact
+from provision.host.gathering import facts
+from provision.host.gathering.fact_commands import MEMORY, listeners_script
+from provision.host.gathering.facts import Listener, PathFact, UserFact
 from tests.netns import poll
 
 DIGEST = "ab" * 32

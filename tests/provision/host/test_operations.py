@@ -14,7 +14,7 @@ import pytest
 
 from provision.host import operations
 from provision.host.actions import PreconditionError
-from provision.host.facts import Facts, Listener, PathFact, UserFact
+from provision.host.gathering.facts import Facts, Listener, PathFact, UserFact
 from provision.host.supervisord import supervision
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"

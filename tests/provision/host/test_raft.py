@@ -12,7 +12,7 @@ import pytest
 
 from provision.host import server_commands
 from provision.host.actions import PreconditionError
-from provision.host.facts import Facts, lines
+from provision.host.gathering.facts import Facts, lines
 from provision.host.site import software
 from provision.inventory.model import Inventory, load
 from tests.machine import needs_root

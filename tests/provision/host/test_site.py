@@ -11,7 +11,7 @@ import pytest
 
 from provision.host import templates
 from provision.host.actions import PreconditionError
-from provision.host.facts import Facts
+from provision.host.gathering.facts import Facts
 from provision.host.layout import FORMAT, program_names
 from provision.host.redis_users import USERS
 from provision.host.secrets import Secrets, missing_secrets

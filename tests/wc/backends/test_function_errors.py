@@ -19,7 +19,7 @@ from wc.backends.redis.work_queue import WorkQueue
 from wc.core import bitmap
 from wc.counts import delta
 from wc.crdt.dot_sets import dot_digest, xor
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.splits import FileSplit
 from wc.replication.merged_view import View
 
 pytestmark = pytest.mark.cluster

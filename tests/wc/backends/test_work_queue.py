@@ -15,7 +15,7 @@ from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.work_queue import WorkQueue
 from wc.counts import delta
-from wc.jobs.splits import FileSplit, SharedFile, SharedSplit, Split
+from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
 
 pytestmark = pytest.mark.cluster
 

@@ -17,7 +17,7 @@ import pytest
 from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
 from wc.cli import fork_client
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec
 
 pytestmark = pytest.mark.cluster

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.wc.driver.test_adoption import applied
+from tests.wc.driver.queueing.test_adoption import applied
 from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, Node, eventually, kill
 from wc.backends.redis import keys
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec, SpecError
 
 pytestmark = pytest.mark.cluster

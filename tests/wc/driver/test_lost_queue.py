@@ -11,7 +11,7 @@ from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually
 from wc.backends.redis import keys
 from wc.backends.redis.keys import GROUP, JobKeys
-from wc.jobs.schedule import Schedule
+from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.stream import Stream
 
 pytestmark = pytest.mark.cluster

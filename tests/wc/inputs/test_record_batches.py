@@ -10,7 +10,7 @@ import pytest
 from wc.counts import delta, kernel
 from wc.inputs.record_batches import record_batches
 from wc.inputs.split_reader import SplitReader
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.splits import FileSplit
 from wc.verify import tweets
 
 

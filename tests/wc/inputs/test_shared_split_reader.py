@@ -15,7 +15,7 @@ from tests.wc.support import strategies as given_
 from wc.counts import delta, kernel
 from wc.inputs.shared_split_reader import SharedSplitReader
 from wc.inputs.split_reader import PIECE_BYTES, InputChanged
-from wc.jobs.splits import SharedFile, SharedSplit
+from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 
 def shared(folder: Path, contents: list[bytes]) -> SharedSplit:

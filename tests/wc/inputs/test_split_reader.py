@@ -17,7 +17,7 @@ from tests.wc.support import strategies as given_
 from wc.counts import delta, kernel
 from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.splits import FileSplit
 from wc.verify.serial_count import count_file
 
 if sys.version_info >= (3, 14):

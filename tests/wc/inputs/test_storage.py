@@ -17,7 +17,7 @@ from tests.netns import CHECKOUT
 from wc.inputs import globs, storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import InputChanged, SplitReader
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 from wc.mapreduce.readers import records
 
 TEXT = b"one two three\n" * 10

@@ -11,7 +11,7 @@ import pytest
 from tests.wc.support.cluster import Cluster
 from wc.jobs import wakeup_pipe
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import InputFile, Manifest
+from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.wakeup_pipe import WakeupPipe
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from faultline.control import verify
-from faultline.control.jobs.job_state import job_state
+from faultline.counts import comparison
+from faultline.jobs.state.job_state import job_state
 from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually, kill
 from tests.wc.support.disk import no_room, record_syncs
@@ -25,7 +25,7 @@ from wc.jobs import plan_progress, tombstones
 from wc.jobs.folder import JobFolder
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.on_cluster import job_of
-from wc.replication import delta_archive
+from wc.replication.bases import delta_archive
 
 pytestmark = pytest.mark.cluster
 
@@ -177,12 +177,12 @@ def test_verify_waits_for_a_job_that_every_redis_has_lost(monkeypatch: pytest.Mo
         {"reachable": False, "job": None, "error": "off"},
     )
     replies = iter([lacks, lacks, down])
-    monkeypatch.setattr(verify, "require", lambda *_: SimpleNamespace(name="job"))
-    monkeypatch.setattr(verify, "ask", lambda *_: {"h1": next(replies)})
-    monkeypatch.setattr(verify, "POLL_SECONDS", 0.0)
+    monkeypatch.setattr(comparison, "require", lambda *_: SimpleNamespace(name="job"))
+    monkeypatch.setattr(comparison, "ask", lambda *_: {"h1": next(replies)})
+    monkeypatch.setattr(comparison, "POLL_SECONDS", 0.0)
     cluster: Any = SimpleNamespace(inventory=SimpleNamespace(replicas=[]))
     # Expect only the last to be a reason to give up
-    assert verify.verify(cluster, "job", 1, print)["reason"] == "h1: off"
+    assert comparison.verify(cluster, "job", 1, print)["reason"] == "h1: off"
 
 
 def test_tasks_stay_done_when_redis_loses_them_after_their_files_are_removed(

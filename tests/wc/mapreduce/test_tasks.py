@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from tests.wc.mapreduce.test_apps import lines, run
 from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 from wc.mapreduce import map_output, output, runs
 from wc.mapreduce.__main__ import main
 from wc.mapreduce.encoding import encode

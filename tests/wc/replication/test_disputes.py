@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.control.read_repair import repair_lines
+from faultline.replicas.read_repair import repair_lines
 from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Cluster, eventually
 from wc.backends.redis.result_store import ResultStore

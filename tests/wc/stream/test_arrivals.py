@@ -15,8 +15,8 @@ from watchdog.events import EventsLostEvent
 from tests.wc.support.cluster import eventually
 from tests.wc.support.disk import no_room
 from wc.inputs.expand import InputError
-from wc.jobs.schedule import Schedule
-from wc.jobs.stream_manifest import StreamManifest
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.stream import arrivals, left_out
 from wc.stream.arrivals import Arrivals
 from wc.stream.watched_folder import require_watchable

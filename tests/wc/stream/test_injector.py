@@ -13,10 +13,10 @@ from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.resp_proxy import RespProxy
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap, config
-from wc.jobs.schedule import Schedule
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.stream import Stream
-from wc.jobs.stream_manifest import StreamManifest
 from wc.stream import injector
 from wc.stream.injector import Injector
 

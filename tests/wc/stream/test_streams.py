@@ -17,11 +17,11 @@ import pytest
 
 from tests.wc.support.cluster import Cluster, eventually, kill
 from wc.backends.redis.keys import JobKeys
-from wc.core import json_lines
-from wc.jobs.schedule import Schedule
+from wc.core.files import json_lines
+from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.stream import Stream
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
+from wc.replication.bases.compaction import compact
+from wc.replication.bases.delta_archive import Archive
 from wc.stream import recorder
 from wc.stream.arrivals import NAME
 

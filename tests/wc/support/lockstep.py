@@ -35,13 +35,13 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.model import Dot, PNCounter, apply, retract
-from wc.jobs.splits import FileSplit
-from wc.replication.compaction import compact
-from wc.replication.delta_archive import Archive
-from wc.replication.delta_search import search_deltas
-from wc.replication.next_base import BaseChanged
+from wc.jobs.manifests.splits import FileSplit
+from wc.replication.bases.compaction import compact
+from wc.replication.bases.delta_archive import Archive
+from wc.replication.bases.delta_search import search_deltas
+from wc.replication.bases.next_base import BaseChanged
+from wc.replication.bases.shared_compaction import SharedCompaction
 from wc.replication.read_repair import Repair, Report
-from wc.replication.shared_compaction import SharedCompaction
 
 _jobs = itertools.count(1)
 

@@ -28,7 +28,7 @@ from wc.backends.api import Claim, Commit, Unavailable
 from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.model import Dot, apply
-from wc.jobs.splits import FileSplit
+from wc.jobs.manifests.splits import FileSplit
 
 #: Dots reach into the fourth byte of a bitmap, but histories are about the first ones.
 FIRST = st.one_of(st.integers(1, 4), st.integers(1, 20))

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from faultline.control.jobs.specifying import WORD_RULES
+from faultline.jobs.planning.specifying import WORD_RULES
 from tests.wc.support import csv_truth
 from tests.wc.support import strategies as given_
 from wc.text.csv_header import BadRecord

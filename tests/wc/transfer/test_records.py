@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from wc.core import bitmap
 from wc.counts import delta
-from wc.jobs import manifest_file
-from wc.jobs.manifest import InputFile, Manifest
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.transfer.records import (
     TABLES,

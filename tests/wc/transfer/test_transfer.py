@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 
 from tests.wc.driver.test_job import write_files
-from tests.wc.replication.test_compaction import JOB, ORIGINS, Bench, content, total
+from tests.wc.replication.bases.test_compaction import JOB, ORIGINS, Bench, content, total
 from tests.wc.support.cluster import REPOSITORY, Cluster, eventually
 from wc.backends.api import Unavailable
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.counts import delta
-from wc.jobs import manifest_file
-from wc.jobs.manifest import InputFile, Manifest
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.transfer.export import export
 from wc.transfer.merge import merge_file

@@ -27,7 +27,7 @@ from wc.core import config
 from wc.counts import delta
 from wc.inputs.expand import expand
 from wc.jobs.folder import JobFolder
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import COMMITS, JobSpec, SpecError
 from wc.transfer.export import export
 from wc.transfer.state_file import StateError

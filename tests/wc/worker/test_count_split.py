@@ -12,9 +12,9 @@ import pytest
 from wc.backends.api import Claim
 from wc.counts import kernel
 from wc.inputs.expand import expand
-from wc.jobs.manifest import Manifest
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.splits import Split
 from wc.jobs.spec import JobSpec
-from wc.jobs.splits import Split
 from wc.text import tweets_csv
 from wc.text.word_limit import LONGEST_WORD
 from wc.worker import count_split

@@ -10,7 +10,7 @@ import redis
 
 from wc.backends.api import Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
-from wc.jobs.splits import Split, split_from_json
+from wc.jobs.manifests.splits import Split, split_from_json
 
 #: A split is a straggler when its lease has lasted for STRAGGLER_FACTOR times the median pace, and
 #: at least STRAGGLER_SECONDS. Two speculative copies of a split are at least COPY_SECONDS apart.

@@ -27,8 +27,9 @@ from wc.backends.redis.replica import options
 from wc.backends.redis.start import mend
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.setup import USER, Setup, say
-from wc.core import atomic_file, host_program
+from wc.core import host_program
 from wc.core.config import ReplicaAddress
+from wc.core.files import atomic_file
 
 #: Seconds between two checks of the other servers, and between two messages about the wait.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0

@@ -1,1 +1,0 @@
-"""Jobs, as seen from the controller: start, revise, follow and summarise them."""

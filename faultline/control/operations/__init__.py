@@ -1,1 +1,0 @@
-"""The operations of commands: checked values in, a `Result` out (provision/result.py)."""

@@ -1,0 +1,47 @@
+"""The counts of words on each replica by itself, for `top` and `count`."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from faultline.wc_client.hosts import Answer, Cluster, HostError
+from provision.inventory.model import Host
+from provision.reporting.formats import columns, printable
+
+
+def top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
+    """Return the words that are among the most frequent on any of these replicas."""
+    words = ("top", "--job", job, "--limit", str(limit))
+    highest: Counter[str] = Counter()
+    for answer in cluster.on_all(lambda host: cluster.ask(host, *words), hosts).values():
+        if not isinstance(answer, HostError):
+            highest |= Counter(dict(answer["words"]))
+    return [word for word, _ in highest.most_common()]
+
+
+def count(
+    cluster: Cluster, job: str, words: Sequence[str], hosts: Sequence[Host]
+) -> dict[str, Answer]:
+    """Return {"applied", "words"} or {"error"} by replica."""
+    text = json.dumps(words)
+    answers = cluster.on_all(lambda h: cluster.ask(h, "count", "--job", job, stdin=text), hosts)
+    return {
+        name: {"error": answer.reason}
+        if isinstance(answer, HostError)
+        else {"applied": answer["applied"], "words": answer["words"]}
+        for name, answer in answers.items()
+    }
+
+
+def lines(replicas: Mapping[str, Answer]) -> list[str]:
+    """Return a table with a column for each replica that answers, and the others' errors."""
+    counts = {name: dict(one["words"]) for name, one in replicas.items() if "words" in one}
+    rows = [[*counts, ""], [*(f"{replicas[name]['applied']:,}" for name in counts), "(splits)"]]
+    for word in next(iter(counts.values()), ()):
+        rows.append([*(f"{one[word]:,}" for one in counts.values()), printable(word)])
+    errors = [
+        f"no answer from {n}: {one['error']}" for n, one in replicas.items() if n not in counts
+    ]
+    return columns(rows, ">" * len(counts) + "<") + errors

@@ -1,0 +1,154 @@
+"""Read the words of a job: the most frequent ones, or given ones."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Container, Iterator, Sequence
+from typing import Any, NotRequired, cast
+
+from faultline.counts import each_replica
+from faultline.jobs import option_values
+from faultline.jobs.state.job_state import JobState, ask, job_state, latest
+from faultline.replicas.read_repair import Repair, repair_lines
+from faultline.wc_client.hosts import Cluster
+from provision.inventory.model import Host, Inventory
+from provision.reporting.formats import plural
+from provision.reporting.result import Result, reasons
+from wc.core.records import TopWords, Words
+
+
+class Counts(Words):
+    """The words of one replica, with the state of the whole job (jobs/state/job_state.py).
+
+    ``replicas``: {"applied", "words"} or {"error"} of each, if several were asked.
+    """
+
+    state: str
+    waits_for: list[str]
+    unreachable: dict[str, str]
+    ended: NotRequired[bool]
+    headline: NotRequired[str]
+    needs_repair: NotRequired[bool]
+    replicas: NotRequired[dict[str, dict[str, Any]]]
+
+
+def top(
+    inventory: Inventory, job: str, limit: int, hosts: Sequence[Host], *, each: bool, repair: bool
+) -> Result[Counts]:
+    """Return the most frequent words of the first of ``hosts`` that answers, and those of ``each``
+    side by side. A limit of 0 means all."""
+    with Cluster(inventory) as cluster:
+        name, state = _state(cluster, job)
+        words = _top(cluster, name, limit, hosts, *["--repair"] * repair)
+        answer = _joined(words, _state(cluster, name)[1] if repair else state)
+        if each:
+            highest = each_replica.top(cluster, name, limit, hosts)
+            answer["replicas"] = each_replica.count(cluster, name, highest, hosts)
+    return _result(answer)
+
+
+def count(
+    inventory: Inventory, job: str, words: Sequence[str], hosts: Sequence[Host], *, each: bool
+) -> Result[Counts]:
+    """Return the counts of words, as `top` does."""
+    with Cluster(inventory) as cluster:
+        name, state = _state(cluster, job)
+        text = json.dumps(words)
+        found = cluster.first(lambda h: cluster.ask(h, "count", "--job", name, stdin=text), hosts)
+        answer = _joined(found, state)
+        if each:
+            answer["replicas"] = each_replica.count(cluster, name, words, hosts)
+    return _result(answer)
+
+
+def first_words(cluster: Cluster, job: str, limit: int, best: Container[str] = ()) -> TopWords:
+    """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD. The hosts
+    named in ``best`` are asked first."""
+    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
+    number = (
+        0 if limit == option_values.EVERY_WORD else max(1, limit)
+    )  # to a host, 0 means all words
+    answer = _top(cluster, job, number, hosts)
+    return answer | {"words": answer["words"][:limit]}
+
+
+def _top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
+    words = ("top", "--job", job, "--limit", str(limit), *more)
+    answer: TopWords = cluster.first(lambda host: cluster.ask(host, *words), hosts)
+    return answer
+
+
+def _state(cluster: Cluster, job: str) -> tuple[str, JobState | None]:
+    """Return the name of the named or latest job, and the state of the whole job.
+
+    Call it before asking a replica for words, so that the words are never older than the state.
+    Raises JobError, HostError.
+    """
+    answers = ask(cluster, job)
+    name = job or latest(answers.values())
+    if any(a["job"] is None or a["job"]["name"] != name for a in answers.values()):
+        # Some replica lacks the job, because it was deleted, is new, or does not exist.
+        from faultline.jobs.state import finding  # noqa: PLC0415 - slow, and seldom needed
+
+        name = finding.require(cluster, job).name
+        answers = ask(cluster, name)
+    return name, job_state(name, answers)
+
+
+def _joined(words: Words, state: JobState | None) -> Counts:
+    own = {key: value for key, value in words.items() if key != "digest"}
+    if state:
+        return cast(Counts, {**own, **state.figures()})
+    unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
+    return cast(Counts, {**own, **unknown})
+
+
+def _result(answer: Counts) -> Result[Counts]:
+    errors = {n: one["error"] for n, one in answer.get("replicas", {}).items() if "error" in one}
+    return Result(answer, _text(answer), failed=reasons(errors))
+
+
+def _text(answer: Counts) -> Iterator[object]:
+    if "repair" in answer:
+        yield from repair_lines(cast(Repair, answer["repair"]), check=False)
+    yield from title(answer)
+    if "replicas" in answer:
+        yield from each_replica.lines(answer["replicas"])
+        return
+    yield from table(answer["words"])
+    yield from absence_lines(answer)
+
+
+def title(answer: Counts) -> Iterator[str]:
+    """Yield the state of the job, and what it waits for."""
+    total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
+    state = answer.get("headline", answer["state"])
+    if "replicas" in answer:
+        yield f"{answer['job']}: {state}"
+    else:
+        yield f"{answer['job']} on {answer['host']}: {state}, {answer['applied']}/{total}"
+    yield from (f"  waits for {reason}" for reason in answer["waits_for"])
+    if not answer["waits_for"] and "replicas" not in answer:  # else it waits for these hosts
+        yield from (f"  without {name} ({why})" for name, why in answer["unreachable"].items())
+
+
+def table(words: list[tuple[str, int]]) -> Iterator[object]:
+    from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - programs need no tables
+
+    yield word_table(words)
+
+
+def absence_lines(answer: Words) -> list[str]:
+    """Explain counts of zero, and suggest lower case if all words of the job are in lower case."""
+    absent = [word for word, count in answer["words"] if not count]
+    if not absent:
+        return []
+    names = ", ".join(map(repr, absent))
+    if answer["complete"]:
+        lines = [f"in no counted file (the job is complete): {names}"]
+    else:
+        lines = [f"not counted so far (the job is not complete): {names}"]
+    lower = [word.lower() for word in absent if word != word.lower()]
+    if lower and answer.get("tokenizer") == "letters":
+        lines.append(f"the words of this job are in lower case: --words '{' '.join(lower)}'")
+    return lines

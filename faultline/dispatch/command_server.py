@@ -1,0 +1,79 @@
+"""The fork server of a program that uses `faultline.Cluster`; command_process.py is its client.
+
+A command reads its name, values and surroundings from standard input, and writes its `Reply` to
+standard output, both as JSON.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import signal
+import socket
+import sys
+from collections.abc import Iterator
+from importlib import import_module
+
+from faultline.api import COMMANDS
+from faultline.faults import host_here
+from faultline.tasks.command import Reply
+from provision.connect.loopback import LoopbackConnector
+from provision.reporting.exit_codes import Interrupted, handle_interruptions
+from wc.core import forks
+
+#: Modules of faults, which have to be fast. A fork of a thread must not import anything: another
+#: thread may have been importing it.
+FAULTS = (
+    *("argparse", "http.client", "faultline.faults.table", "faultline.faults.heal"),
+    *(f"faultline.faults.host.{name}" for name in ("verbs", "probe", "ready", "restart")),
+    *(f"cgroups.{name}" for name in ("v1", "v2", "signals", "probe")),
+)
+#: Other commands run here too if they must change their user.
+OPERATIONS = (
+    *("jobs.revise_job", "jobs.run_stream", "jobs.run_map_reduce", "jobs.list_and_delete"),
+    *("counts.verify", "counts.words", "observe.show_status", "observe.logs", "observe.runs"),
+    *("replicas.merge_counters", "replicas.after_heal", "runs.record_history"),
+)
+
+
+def main(control: int) -> None:
+    if os.fork():
+        os._exit(0)  # the program gets no child that it has not started itself
+    for module in FAULTS:
+        import_module(module)
+    LoopbackConnector.shortcut = staticmethod(host_here.run)
+    door = socket.socket(fileno=control)
+    door.settimeout(None)
+    forks.serve(door, _clients(door), _run, b"1", signal.SIGTERM)
+
+
+def _clients(control: socket.socket) -> Iterator[socket.socket]:
+    """Yield the connections that the program sends, until it has ended."""
+    others = iter(OPERATIONS)
+    while files := socket.recv_fds(control, 1, 1)[1]:
+        os.set_inheritable(files[0], False)  # the client waits for all who have it
+        yield socket.socket(fileno=files[0])
+        for module in others:  # once, while the first command runs
+            import_module(f"faultline.{module}")
+
+
+def _run(_: bytes) -> int:
+    request = json.load(sys.stdin)
+    os.chdir(request["folder"])
+    os.environ.clear()
+    os.environ.update(request["environment"])
+    if request["inventory"]:  # for the programs that the command starts
+        os.environ["FAULTLINE_INVENTORY"] = request["inventory"]
+    os.environ.pop("MPLBACKEND", None)  # as in program.py
+    sys.argv, sys.orig_argv = request["argv"]  # for advice to use sudo
+    with open(os.dup(1), "w") as replies:
+        os.dup2(2, 1)
+        try:
+            handle_interruptions()
+            reply = COMMANDS[request["name"]].reply(request["inventory"], request["options"])
+        except KeyboardInterrupt:
+            reply = Reply.of_error(Interrupted())
+        json.dump(vars(reply), replies)
+    atexit._run_exitfuncs()
+    return 0

@@ -1,0 +1,184 @@
+"""Fabric's connection, runner and executor for the hosts of an inventory.
+
+Commands and files go through the host's connector, so paramiko never connects.
+"""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any, NoReturn
+
+import fabric  # type: ignore[import-untyped]
+from fabric.exceptions import NothingToDo  # type: ignore[import-untyped]
+from fabric.tasks import ConnectionCall  # type: ignore[import-untyped]
+from invoke.exceptions import Exit
+from invoke.terminals import pty_size
+
+from faultline.tasks.command import Error
+from provision.connect.contract import CommandFailed, ConnectionFailed, Connector, run_as
+from provision.connect.factory import connect_from_outside
+from provision.connect.files import Files
+from provision.connect.placement import astray
+from provision.connect.session import Session
+from provision.host.programs import view
+from provision.inventory.model import Host, Inventory
+from provision.named_inventory import open_inventory
+from provision.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
+from provision.reporting.output import with_program_name
+
+#: Runs its arguments on a terminal of their own, and exits as a shell does.
+ON_TERMINAL = (
+    "import os, pty, sys; code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]));"
+    " sys.exit(128 - code if code < 0 else code)"
+)
+
+
+class Connection(fabric.Connection):  # type: ignore[misc]
+    """A host of the inventory. Commands run as root, and relative paths begin in its folder."""
+
+    is_connected = False
+    inventory: Inventory
+    connector: Connector
+    folder: str
+    sessions: set[Session]
+
+    def __init__(self, inventory: Inventory, name: str, config: Any = None) -> None:
+        host = _host(inventory, name)
+        # A lazy Config has read no ssh_config, in which the name may mean another machine.
+        super().__init__(name, user="root", config=fabric.Config(lazy=True))
+        self.config = config or fabric.Config(overrides={"load_ssh_configs": False})
+        self.config.runners.remote = _runner
+        # An assignment would make them settings, which all connections of `fab` share.
+        self.__dict__.update(inventory=inventory, folder=inventory.folder(host), sessions=set())
+        self.__dict__.update(connector=connect_from_outside(inventory, host))
+
+    def open(self) -> None:
+        """Reach the host. Raises Error if it does not answer, or is not provisioned."""
+        if self.is_connected:
+            return
+        try:
+            self.connector.run(f"test -x {self.folder}/env/bin/python")
+        except CommandFailed:
+            raise Error(f"{self.host} is not provisioned (run: fab provision)") from None
+        except ConnectionFailed as error:
+            raise Error(str(error)) from None
+        self.is_connected = True
+
+    def close(self) -> None:
+        """End the commands that still run. The next one opens the connection again."""
+        for session in list(self.sessions):
+            session.kill()
+        self.connector.close()
+        self.is_connected = False
+
+    def sudo(self, command: str, **options: Any) -> Any:
+        """Run a command as `user`, by default root. That needs no password, and no `sudo`."""
+        options.pop("password", None)
+        user = options.pop("user", self.config.sudo.user)
+        return self.run(run_as(user or "root") + command, **options)
+
+    def sftp(self) -> Files:
+        self.open()
+        return Files(self.connector, self.folder)
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise Error(f"{self.host}: no shell() and no forwarded ports: use fab shell, or ssh")
+
+    shell = forward_local = forward_remote = create_session = _refuse
+
+
+class Runner(fabric.Remote):  # type: ignore[misc]
+    """Runs one command in a `Session`, where Fabric's own has a channel of paramiko."""
+
+    session: Session
+    timed_out = False
+
+    def start(self, command: str, shell: str, env: dict[str, str]) -> None:  # noqa: ARG002
+        if self.opts["disown"]:
+            raise Error("disown: the command would end with this program: use nohup ... &")
+        if reason := astray(self.context.inventory, command):
+            raise Error(reason)
+        # As in Fabric, the host's shell expands the values: {"PATH": "$PATH:/opt/bin"}.
+        exports = "".join(f"export {name}={value}\n" for name, value in env.items())
+        words = ["bash", "-c", exports + command]
+        if self.using_pty:
+            size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
+            words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", size + words[-1]]
+        words = [*view.for_commands(self.context.inventory, self.context.connector.host), *words]
+        line = f"cd {self.context.folder} && exec {shlex.join(words)}"
+        self.session = Session(self.context.connector, line)
+        self.context.sessions.add(self.session)
+
+    def read_proc_stdout(self, num_bytes: int) -> bytes:
+        return self.session.stdout.read(num_bytes)
+
+    def read_proc_stderr(self, num_bytes: int) -> bytes:
+        return self.session.stderr.read(num_bytes)
+
+    def write_proc_stdin(self, data: str) -> None:
+        if data:
+            self.session.send(data.encode(self.encoding))
+
+    def close_proc_stdin(self) -> None:
+        self.session.send(b"")
+
+    @property
+    def process_is_finished(self) -> bool:
+        return self.returncode() is not None
+
+    def returncode(self) -> int | None:
+        return self.session.exit_code()
+
+    def send_interrupt(self, interrupt: KeyboardInterrupt) -> None:
+        self.session.kill()
+        raise interrupt
+
+    def kill(self) -> None:
+        """Kill the command at its `timeout`."""
+        self.timed_out = True  # Invoke's own is true only once the timer's thread has ended
+        self.session.kill()
+
+    def stop(self) -> None:
+        super().stop()
+        if hasattr(self, "session"):
+            self.session.kill()
+            self.context.sessions.discard(self.session)
+
+
+def _runner(context: Any, **options: Any) -> Any:
+    """Return our runner, or Fabric's for another connection that shares the configuration."""
+    return (Runner if isinstance(context, Connection) else fabric.Remote)(context, **options)
+
+
+class Executor(fabric.Executor):  # type: ignore[misc]
+    """Runs tasks on hosts of the default inventory. It checks all names before the first task."""
+
+    def parameterize(self, call: Any, connection_init_kwargs: dict[str, Any]) -> Any:
+        if set(connection_init_kwargs) != {"host"}:
+            raise Error(f"{connection_init_kwargs}: name only the host: the inventory has the rest")
+        inventory = open_inventory(None, reaches_hosts=False)
+        name = _host(inventory, connection_init_kwargs["host"]).name
+        given = {"inventory": inventory, "host": name}
+        return call.clone(into=_Call, with_={"init_kwargs": given})
+
+    def execute(self, *tasks: Any) -> Any:
+        try:
+            return super().execute(*tasks)
+        except CommandError as error:
+            raise Exit(with_program_name(str(error)), error.code) from None
+        except NothingToDo:
+            raise Exit("name the hosts for this command: -H h1,h2", UNKNOWN) from None
+        except KeyboardInterrupt:
+            raise Exit(code=INTERRUPTED) from None
+
+
+class _Call(ConnectionCall):  # type: ignore[misc]
+    def make_context(self, config: Any, *_: object, **__: object) -> Connection:
+        return Connection(self.init_kwargs["inventory"], self.init_kwargs["host"], config)
+
+
+def _host(inventory: Inventory, name: str) -> Host:
+    try:
+        return inventory.host(name)
+    except KeyError as error:
+        raise Error(error.args[0]) from None

@@ -1,0 +1,80 @@
+"""Temporary clusters on this machine."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import toml
+
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.tasks.command import Error
+from provision import own_namespaces, system_programs
+from provision.connect import placement
+from provision.reporting.exit_codes import UsageError
+
+ENDING = (signal.SIGINT, signal.SIGTERM)
+
+
+def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
+    """Write the inventory of a cluster on this machine, with these tables in addition."""
+    rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
+    cluster = {"name": name}
+    path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}), "utf-8")
+
+
+def enter_place_of_hosts() -> None:
+    """Continue in an ordinary user's own namespaces, if new clusters will be there.
+
+    Raises UsageError if this machine can have no hosts.
+    """
+    if not system_programs.is_linux():
+        raise UsageError(system_programs.NEEDS_LINUX)
+    if os.geteuid() != 0 and not placement.obstacle():
+        own_namespaces.enter_unless_root()
+
+
+@dataclass
+class OwnCluster:
+    """Set ``keeps_files`` to keep the inventory's folder with the runs, ``keeps_hosts`` for all."""
+
+    inventory: Path
+    keeps_files: bool = False
+    keeps_hosts: bool = False
+
+
+@contextmanager
+def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
+    """Provision such a cluster, yield it, and destroy it at the end. Raises Error."""
+    enter_place_of_hosts()
+    folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
+    own = OwnCluster(folder / "inventory.toml")
+    try:
+        write_inventory(own.inventory, name, {"runs": {"folder": f"{folder}/runs"}, **tables})
+        CoreCluster(own.inventory).provision()
+        yield own
+    finally:
+        if not own.keeps_hosts:
+            destroy(own.inventory, name)
+            if not own.keeps_files:
+                shutil.rmtree(folder)
+
+
+def destroy(inventory: Path, name: str) -> None:
+    """Destroy the cluster, and ignore SIGINT and SIGTERM meanwhile."""
+    handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
+    try:
+        CoreCluster(inventory).destroy(yes=True)
+    except Error as error:
+        sys.stderr.write(f"cluster {name} stays: {error}\n")
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, handler)

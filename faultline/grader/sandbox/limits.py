@@ -1,0 +1,68 @@
+"""The limits of a submission's host, and which of them it has reached."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import psutil
+
+from faultline.grader.sandbox.activity import memory, processes
+from faultline.grader.sandbox.redis_service import FOLDER
+from faultline.grader.sandbox.submission import HOME
+from faultline.grader.sandbox.task import Task
+
+FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - the host's own
+
+
+class Limits:
+    """``memory`` is the peak so far of a submission's processes and its Redis, bytes."""
+
+    def __init__(self, task: Task) -> None:
+        self._task = task
+        self._reached: set[str] = set()
+        self._too_many = f"to have more than {task.processes} processes and threads"
+        self.memory = 0
+
+    def command(self) -> list[str]:
+        """Return the beginning of a command that runs a program within the limits."""
+        task = self._task
+        limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
+        return ["nice", "prlimit", "--core=0", *(f"--{name}={n}" for name, n in limits.items())]
+
+    def look(self, of_submission: list[psutil.Process]) -> str:
+        """Return the reason why the submission must end, or ""."""
+        task = self._task
+        self.memory = max(self.memory, memory(of_submission + processes(task.user + 1)))
+        if _threads(task.user) >= task.processes:
+            self._reached.add(self._too_many)
+        for folder in FOLDERS:
+            if not os.statvfs(folder).f_bavail:
+                self._reached.add(f"to write more than {task.disk >> 20} MB into {folder}")
+        if self.memory > task.memory:
+            return f"took more than {task.memory >> 20} MB of memory, with its Redis"
+        return ""
+
+    def refused(self, *, could_not_fork: bool) -> list[str]:
+        """Return what the limits prevented. Processes may come and go between two looks."""
+        return sorted(self._reached | _escape_attempts() | {*[self._too_many] * could_not_fork})
+
+
+def _threads(user: int) -> int:
+    """Return what the kernel counts against a user's limit: threads, also of zombies."""
+    total = 0
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):
+            total += process.num_threads() if process.uids().real == user else 0
+    return total
+
+
+def _escape_attempts() -> set[str]:
+    """Report attempts to reach other hosts, which the kernel counts as OutNoRoutes."""
+    names, values = (
+        line.split()[1:]
+        for line in Path("/proc/net/snmp").read_text().splitlines()
+        if line.startswith("Ip:")
+    )
+    return {"to reach other hosts"} if int(values[names.index("OutNoRoutes")]) else set()

@@ -1,0 +1,209 @@
+"""The host's Redis: a service that restarts by itself.
+
+The replacements of `docker` and `systemctl` in bin/ control it.
+"""
+
+from __future__ import annotations
+
+import signal
+import socketserver
+import subprocess
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from redis import Redis
+from redis.backoff import NoBackoff
+from redis.exceptions import ConnectionError, RedisError, ResponseError
+from redis.retry import Retry
+
+FOLDER = Path("/var/lib/redis")
+SOCKET = "/run/redis.sock"
+#: The stream's name in the course.
+STREAM = "files"
+#: Verbs of `docker` and `systemctl` that start, stop and restart Redis.
+STARTS, STOPS, RESTARTS = ("start", "run"), ("stop", "kill"), ("restart",)
+#: Seconds for Redis to begin, and to end or to answer; `docker stop` waits as long.
+START_SECONDS, PATIENCE_SECONDS = 60.0, 10.0
+#: Maximum numbers of unread entries that are counted, and of pending ones that are looked at.
+MOST_UNREAD, MOST_PENDING = 100_000, 1000
+#: Commands without which no file is counted, by their names in INFO.
+NEEDED = (
+    "function|load",
+    "fcall",
+    "eval",
+    "evalsha",
+    "xreadgroup",
+    "xautoclaim",
+    "xack",
+    "zincrby",
+)
+#: Redis saves when it is stopped, as in the course, but makes no checkpoints by itself.
+SAVE = ("--save", "1000000 1")
+
+
+@dataclass(frozen=True)
+class Entries:
+    """The state of the stream's entries, as in `Outcome` (grader/sandbox/task.py)."""
+
+    pending: int
+    unread: int
+    group: bool
+    claims: int
+
+    @property
+    def left(self) -> int:
+        return self.pending + self.unread
+
+
+class RedisService:
+    """Runs the program ``server`` as ``user``. SIGTERM makes it save first.
+
+    ``errors`` has the most calls of each needed command that one Redis answered with an error.
+    """
+
+    def __init__(self, server: str, user: int) -> None:
+        self._server = server
+        self._user = user
+        self.errors: dict[str, int] = {}
+        self._should_run = False
+        self._process: subprocess.Popen[bytes] | None = None
+        self.lock = threading.RLock()
+        self._claims = 0
+        # redis-py would ask a Redis that hangs ten times more.
+        retry = Retry(NoBackoff(), 1, (ConnectionError,))
+        self.client: Any = Redis(protocol=2, socket_timeout=PATIENCE_SECONDS, retry=retry)
+
+    def checkpoint(self) -> float:
+        """Return the time of the last checkpoint, seconds since the epoch; 0.0 if there is none."""
+        dump = FOLDER / "dump.rdb"
+        return dump.stat().st_mtime if dump.exists() else 0.0
+
+    def start(self) -> None:
+        """Start Redis unless it runs, and wait until it answers or hangs."""
+        with self.lock:
+            self._should_run = True
+            if self._runs():
+                return
+            self._process = subprocess.Popen(
+                [self._server, "--dir", str(FOLDER), "--logfile", str(FOLDER / "log"), *SAVE],
+                user=self._user,
+                group=self._user,
+                extra_groups=[],
+                cwd=FOLDER,
+                stdout=subprocess.DEVNULL,
+            )
+            self.silence(START_SECONDS)
+
+    def _runs(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
+    def silence(self, seconds: float = PATIENCE_SECONDS) -> str:
+        """Wait until Redis answers. Return the reason if it does not, else ""."""
+        until = time.monotonic() + seconds
+        while True:
+            try:
+                self.client.ping()
+            except RedisError as error:
+                if time.monotonic() > until or not self._runs():
+                    return f"Redis does not answer: {self._endless_function() or error}"
+            else:
+                return ""
+            time.sleep(0.02)
+
+    def _endless_function(self) -> str:
+        """Return the function that Redis is running, as a reason; "" if there is none."""
+        try:
+            running = self.client.function_stats()[1]
+        except RedisError as error:
+            return "a Lua script does not end" if "SCRIPT KILL" in str(error) else ""
+        return f"its function {running[1].decode(errors='replace')} does not end" if running else ""
+
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
+        with self.lock:
+            self._should_run = False
+            if self._process:
+                self._process.send_signal(number)
+                try:
+                    self._process.wait(PATIENCE_SECONDS)
+                except subprocess.TimeoutExpired:
+                    self._process.kill()
+                    self._process.wait()
+
+    def restart(self, number: signal.Signals = signal.SIGTERM) -> None:
+        with self.lock:
+            self.stop(number)
+            self.start()
+
+    def restart_if_dead(self) -> None:
+        """Start Redis again if it has ended without `stop`."""
+        with self.lock:
+            if self._should_run:
+                self.start()
+
+    def entries(self) -> Entries:
+        """Return the state of the entries. Raises RedisError."""
+        stats = self.client.info("commandstats")
+        names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
+        claims = sum(stats[name]["calls"] for name in names if name in stats)
+        claims = self._claims = max(self._claims, claims)  # a restarted Redis begins at 0
+        for name in NEEDED:
+            if failed := stats.get(f"cmdstat_{name}", {}).get("failed_calls"):
+                self.errors[name] = max(self.errors.get(name, 0), failed)
+        try:
+            groups = self.client.xinfo_groups(STREAM)
+        except ResponseError:
+            return Entries(0, 0, False, claims)
+        if not groups:
+            return Entries(0, self.client.xlen(STREAM), False, claims)
+        last = groups[0]["last-delivered-id"].decode()
+        unread = len(self.client.xrange(STREAM, min=f"({last}", count=MOST_UNREAD))
+        return Entries(groups[0]["pending"], unread, True, claims)
+
+    def pending(self) -> list[dict[str, Any]]:
+        """Return the first group's pending entries, as XPENDING does. Raises RedisError."""
+        with suppress(ResponseError, IndexError):
+            group = self.client.xinfo_groups(STREAM)[0]["name"]
+            return list(self.client.xpending_range(STREAM, group, "-", "+", MOST_PENDING))
+        return []
+
+    def deliveries(self) -> int:
+        """Return how often a pending entry was handed out, at most. Raises RedisError."""
+        return max((entry["times_delivered"] for entry in self.pending()), default=0)
+
+    def readers(self) -> int:
+        """Return the number of connections that wait for a new entry. Raises RedisError."""
+        rows = self.client.client_list()
+        return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
+
+    def saves(self) -> tuple[str, int]:
+        """Return the ID of this start of Redis and its number of saves. Raises RedisError."""
+        info = self.client.info()
+        return info["run_id"], info["rdb_saves"]
+
+    def changes(self) -> int:
+        """Return the number of changes since the last checkpoint. Raises RedisError."""
+        return int(self.client.info("persistence")["rdb_changes_since_last_save"])
+
+    def serve(self) -> None:
+        """Serve the replacements of `docker` and `systemctl`, in the background."""
+        service = self
+
+        class Handler(socketserver.StreamRequestHandler):
+            def handle(self) -> None:
+                words = self.rfile.readline().decode(errors="replace").split()
+                verb = next((word for word in words if word in STARTS + STOPS + RESTARTS), "")
+                if verb in STOPS:
+                    service.stop(signal.SIGKILL if verb == "kill" else signal.SIGTERM)
+                elif verb in RESTARTS:
+                    service.restart()
+                elif verb:
+                    service.start()
+                self.wfile.write(b"0\n")
+
+        server = socketserver.ThreadingUnixStreamServer(SOCKET, Handler)
+        Path(SOCKET).chmod(0o666)
+        threading.Thread(target=server.serve_forever, daemon=True).start()

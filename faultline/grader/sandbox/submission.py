@@ -1,0 +1,147 @@
+"""Install a submission in its host: a copy with the run's settings.
+
+A submission has the course's current layout, with config.json, or the older one, with constants.py.
+"""
+
+from __future__ import annotations
+
+import ast
+import glob
+import json
+import os
+import shutil
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from faultline.grader.sandbox.redis_service import STREAM
+from faultline.grader.sandbox.task import WORKERS, Task
+
+GIVEN, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data", "/doubled"))
+CLIENTS = Path(__file__).parent / "clients"
+#: The log, by the course's name, and the file in which our client says what has ended it.
+LOG, REPORT = "/tmp/wc.log", "/tmp/client-report"  # noqa: S108 - the host's own
+NAMES = {"IN": STREAM, "FNAME": "fname", "COUNT": "count"}
+#: Larger files are linked, not copied into memory: they are data, not programs; bytes.
+LARGE = 1 << 20
+
+
+class CannotInstall(Exception):
+    """The submission cannot be copied; the message says why."""
+
+
+def settings(task: Task) -> dict[str, Any]:
+    """Return the run's settings by their names in the course, current and older ones."""
+    normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
+    data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
+    return {
+        "LOGFILE": LOG,
+        "DATA_PATH": data,
+        "GLOB": data,
+        "N_FILES": len(_files(task)) * (1 + task.doubled),
+        "N_WORKERS": normal + crashing + sleeping,
+        "N_NORMAL_WORKERS": normal,
+        "N_CRASHING_WORKERS": crashing,
+        "N_SLEEPING_WORKERS": sleeping,
+        "N_CPULIMIT": 10,  # percent of a core
+        "CHECKPOINT_INTERVAL": 1,
+        "REDIS_DOWNTIME": int(task.fault == "redis"),
+        "IS_RAFT": False,
+    }
+
+
+def client(task: Task) -> list[str]:
+    """Return Python's arguments that run the client: ours, or the submission's own."""
+    if task.keep_client:
+        return ["client.py"]
+    own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM, "REPORT": REPORT}
+    return [str(CLIENTS / "client.py"), json.dumps(settings(task) | own)]
+
+
+def _files(task: Task) -> list[Path]:
+    return sorted(filter(Path.is_file, map(Path, glob.iglob(task.data, recursive=True))))
+
+
+def _link(files: list[Path], folder: Path) -> None:
+    """Make links with the files' names, each to the next file with the same suffix."""
+    for suffix in {path.suffix for path in files}:
+        same = [path for path in files if path.suffix == suffix]
+        for name, target in zip(same, same[1:] + same[:1], strict=True):
+            link = folder / name.relative_to(DATA)
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(target)
+
+
+def install(task: Task) -> str:
+    """Copy the submission to its user's home. Return the name of the sorted set for its counts.
+
+    Raises CannotInstall.
+    """
+    _copy()
+    values = settings(task)
+    for copy in ("a", "b") if task.doubled else ():
+        _link(_files(task), DOUBLED / copy)
+    if is_older():
+        names = {**NAMES, **_constants()}
+        # In its own type, since other code may compare it.
+        values["IN"] = STREAM.encode() if isinstance(names["IN"], bytes) else STREAM
+        with (HOME / "constants.py").open("a") as file:
+            file.writelines(f"\n{name} = {value!a}" for name, value in values.items())
+            file.write("\n")
+    else:
+        submitted = {}
+        with suppress(OSError, ValueError):
+            # From bytes, JSON is read with a byte order mark, too.
+            submitted = dict(json.loads((HOME / "config.json").read_bytes()))
+        names = {**NAMES, **submitted, "IN": STREAM}
+        _replace("config.json", json.dumps({**names, **values}, indent=2))
+    subprocess.run(["chown", "-Rh", f"{task.user}:{task.user}", HOME], check=True)
+    subprocess.run(["chmod", "-R", "u+rwX", HOME], check=True)
+    count = names["COUNT"]
+    return count.decode(errors="surrogateescape") if isinstance(count, bytes) else str(count)
+
+
+def _copy() -> None:
+    """Copy the submission, and give files that a course names in small letters such a name, too."""
+    try:
+        shutil.copytree(GIVEN, HOME, symlinks=True, copy_function=_copy_file, dirs_exist_ok=True)
+    except shutil.Error as error:
+        path, _, reason = error.args[0][0]
+        name = Path(path).relative_to(GIVEN)
+        raise CannotInstall(f"{name} of the submission cannot be copied: {reason}") from None
+    for path in [*HOME.glob("*.*")]:
+        if not os.path.lexists(other := path.with_name(path.name.lower())):
+            other.symlink_to(path.name)
+
+
+def _copy_file(source: str, target: str) -> None:
+    if os.path.getsize(source) > LARGE:
+        os.symlink(source, target)
+    else:
+        shutil.copy(source, target)
+
+
+def _constants() -> dict[str, Any]:
+    """Return the literal values in constants.py, by their names."""
+    values: dict[str, Any] = {}
+    with suppress(OSError, SyntaxError, ValueError):
+        for node in ast.parse((HOME / "constants.py").read_bytes()).body:
+            if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
+                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+                with suppress(ValueError):
+                    value = ast.literal_eval(node.value)
+                    values |= {name.id: value for name in targets if isinstance(name, ast.Name)}
+    return values
+
+
+def _replace(name: str, text: str) -> None:
+    path = HOME / name
+    if path.is_dir():
+        shutil.rmtree(path)
+    path.unlink(missing_ok=True)  # it may be a link
+    path.write_text(text)
+
+
+def is_older() -> bool:
+    return not (HOME / "config.json").exists() and (HOME / "constants.py").exists()

@@ -1,0 +1,159 @@
+"""The states of a register during its history, and the moves between them. Pure.
+
+A step is decided as late as possible: at its end. Lowe, Testing for Linearizability, 2017
+(just-in-time linearization). A move is left out if another allows all that it does.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+from faultline.history.linearizability.running import Event, Running
+from faultline.history.linearizability.steps import Step, by_begin, timed
+
+#: The register's value, or "" if nobody will see it; the running steps that must still happen; and
+#: the running changes that still can. Both sets are bits.
+State = tuple[str, int, int]
+#: The next state; whether it has used up a step without an answer; and the end of a step that has
+#: become impossible, if any.
+Move = tuple[State, bool, float | None]
+
+
+class Moves:
+    """The rules for an order of all certain steps and any optional ones, from one of the values."""
+
+    def __init__(
+        self,
+        certain: Sequence[Step],
+        optional: Sequence[Step],
+        values: Collection[str],
+        deadline: float,
+    ) -> None:
+        # For each value: the certain steps that expect it, the begins of the steps that make it,
+        # and the last begin and last end of a step that expects it.
+        self._needs: dict[str, list[Step]] = defaultdict(list)
+        self._offers: dict[str, list[float]] = defaultdict(list)
+        self._asked_until: dict[str, float] = {}
+        self._seen_until: dict[str, float] = {}
+        for step in timed(sorted([*certain, *optional], key=by_begin), deadline):
+            if step.makes:
+                self._offers[step.makes].append(step.began)
+            if step.expects:
+                self._asked_until[step.expects] = step.began
+                self._seen_until[step.expects] = max(step.ended, self._last_seen(step.expects))
+        for step in timed(sorted(certain, key=by_begin), deadline):
+            if step.expects:
+                self._needs[step.expects].append(step)
+        self.running = Running(self._events(certain, optional), deadline)
+        self._starts = sorted(self._seen_until.keys() & values) or [""]
+
+    def starts(self) -> Iterator[Move]:
+        """Yield the first states. A step may need one of them, as nothing else makes its value."""
+        ends = {value: self._missed(value, ("", 0, 0), -math.inf) for value in self._starts}
+        needs = sorted((end, value) for value, end in ends.items() if end is not None)[:2]
+        for start in self._starts:
+            yield (start, 0, 0), False, next((end for end, value in needs if value != start), None)
+
+    def advance(self, place: int, state: State) -> tuple[int, State]:
+        """Pass all events up to the next end that needs a decision."""
+        value, must, can = state
+        events = self.running.events
+        while place < len(events):
+            event = events[place]
+            bit = 1 << event.slot
+            if not event.is_end:
+                if event.step.makes:
+                    can |= bit
+                # To read is never worse now than later.
+                if event.is_certain and (event.step.makes or event.step.expects != value):
+                    must |= bit
+            elif (must | can) & bit:
+                break
+            place += 1
+        return place, (value, must, can)
+
+    def at(self, place: int, state: State, *, repeats: bool) -> Iterator[Move]:
+        """Yield the moves while a step ends, the likeliest first.
+
+        With ``repeats`` a step without an answer is not used up.
+        """
+        value, must, can = state
+        running, event = self.running, self.running.events[place]
+        now, ending = event.time, 1 << event.slot
+        running.seek(place)
+        if not must & ending:
+            after = value, must, can ^ ending
+            yield after, False, self._missed(event.step.makes, after, now)
+            if self._last_seen(event.step.makes) < now:
+                return
+        hidden = self._hidden(can, now)
+        for ended, bit, step in self._changes(state, event):
+            done = bit | running.effects.get(step.makes, {}).get("", 0)
+            if not step.expects:
+                done |= hidden
+            is_kept = repeats and ended == math.inf and bit != ending
+            new = step.makes if self._last_seen(step.makes) >= now else ""
+            after = new, must & ~done, can if is_kept else can ^ bit
+            yield after, ended == math.inf and not is_kept, self._missed(value, after, now)
+
+    def _last_seen(self, value: str) -> float:
+        return self._seen_until.get(value, -math.inf)
+
+    def _events(self, certain: Sequence[Step], optional: Sequence[Step]) -> Iterator[Event]:
+        for step in certain:
+            yield Event(step.began, False, step, True)
+            yield Event(step.ended, True, step, True)
+        for step in optional:  # it matters only while somebody can see its value
+            if step.began <= (until := self._last_seen(step.makes)):
+                yield Event(step.began, False, step, False)
+                if (ended := min(step.ended, until)) < math.inf:
+                    yield Event(ended, True, step, False)
+
+    def _changes(self, state: State, event: Event) -> list[tuple[float, int, Step]]:
+        """Return the changes that are worth trying: the one that ends, and those in demand.
+
+        Of steps with one effect it takes the one that ends first, as the others can wait.
+        """
+        value, must, can = state
+        running, ending = self.running, 1 << event.slot
+        found = set()
+        for expects in {"", value}:
+            for makes, alike in running.effects.get(expects, {}).items():
+                if not (bits := alike & can):
+                    continue
+                if expects and bits & must:  # a swap cannot be hidden later
+                    found.add(min(running.steps(bits & must)))
+                if bits & ending:
+                    found.update(running.steps(ending))
+                elif running.expecting.get(makes, 0) & (must | can):
+                    found.add(min(running.steps(bits & ~running.unanswered or bits & -bits)))
+        wanted = event.step.expects
+        return sorted(found, key=lambda one: (one[1] != ending and one[2].makes != wanted, one))
+
+    def _hidden(self, can: int, now: float) -> int:
+        """Return the steps that need not happen after a write now, as they fit just before it.
+
+        Those are all writes, and the reads of a write's value for which no other step will ask.
+        """
+        running = self.running
+        hidden = running.expecting.get("", 0)
+        for makes, bits in running.effects.get("", {}).items():
+            readers = running.expecting.get(makes, 0)
+            if readers and bits & can and not readers & can and self._asked_until[makes] <= now:
+                hidden |= readers
+        return hidden
+
+    def _missed(self, value: str, state: State, now: float) -> float | None:
+        """Return the end of a step that needs this value, if nothing can bring it back in time."""
+        running = self.running
+        if not value or value == state[0] or running.making.get(value, 0) & state[2]:
+            return None
+        needs, offers = self._needs.get(value, []), self._offers.get(value, [])
+        need, offer = bisect_right(needs, now, key=by_begin), bisect_right(offers, now)
+        ends = [end for end, _, _ in running.steps(running.expecting.get(value, 0) & state[1])]
+        ends += [step.ended for step in needs[need : need + 1]]
+        is_in_time = not ends or (offer < len(offers) and offers[offer] <= min(ends))
+        return None if is_in_time else min(ends)

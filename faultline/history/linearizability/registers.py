@@ -1,0 +1,135 @@
+"""Judge one register: find steps that no order explains, and say what is wrong with them."""
+
+from __future__ import annotations
+
+import heapq
+import json
+import math
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+from faultline.history.doubts import first_error
+from faultline.history.linearizability.search import Search
+from faultline.history.linearizability.steps import (
+    EMPTY,
+    Step,
+    by_begin,
+    by_end,
+    effect,
+    steps_of,
+    timed,
+)
+from faultline.history.linearizability.zones import Zones
+from faultline.history.operation import FAIL, Operation, shortened
+from faultline.history.shrinking import shrink
+from faultline.history.values import canonical
+from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+
+#: Returns those of some steps that no order explains, or [].
+Checker = Callable[[Sequence[Step]], Sequence[Step]]
+#: So many steps are quick to shrink in any order.
+FEW = 20
+
+
+def judge_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
+    """Return None if the register is valid. Operations that failed help to explain an error.
+
+    ``deadline`` is of `time.monotonic`. An error that was found by then is reported, with a witness
+    that may be larger than necessary.
+    """
+    remedy = "allow more seconds"
+    try:
+        steps = list(steps_of(operations, deadline))
+        certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
+        if not any(step.expects for step in certain):
+            why = first_error([one for one in operations if one.kind == "read"])
+            return Verdict(UNKNOWN, f"{name} was written, but no read of it succeeded{why}")
+        zones = Zones(steps, deadline)
+        checker: Checker = zones.conflict
+        part = checker(certain)
+        if not part and zones.repeated:
+            remedy = "give each write a value of its own"
+            checker = Search(steps, deadline).conflict
+            part = checker(certain)
+    except (TimeoutError, MemoryError) as error:
+        lack = "time was too short" if isinstance(error, TimeoutError) else "memory was too small"
+        reason = f"the {lack} for the {len(operations):,} operations on {name}: {remedy}"
+        return Verdict(UNKNOWN, reason)
+    if not part:
+        return None
+    # A register that was found empty has lost all its changes. The last one tells when.
+    emptied = max((step.began for step in part if step.expects in EMPTY), default=-math.inf)
+    lost = (step for step in certain if step.ended < emptied and step.makes)
+    part = [*part, *heapq.nlargest(1, lost, key=by_end)]
+    part = _smallest([s for s in _with_writes(part, steps) if s.ended < math.inf], checker)
+    return _invalid(name, part, steps, operations)
+
+
+def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
+    """Shrink steps that no order explains, until the checker's time is over."""
+
+    def fails(kept: Sequence[Step], fewer: Sequence[Step]) -> bool:
+        nonlocal part
+        if is_refuted := bool(checker([*kept, *fewer])):
+            part = [*kept, *fewer]
+        return is_refuted
+
+    with suppress(TimeoutError, MemoryError):
+        if len(part) <= FEW:  # reads go first, because a read is shown with its write
+            changes = [step for step in part if step.makes]
+            shrink([step for step in part if not step.makes], partial(fails, changes))
+        shrink(sorted(part, key=by_begin), partial(fails, []))
+    return part
+
+
+def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
+    """Add to each step that saw a value the last write of it before its end, or else the first."""
+    makers: dict[str, list[Step]] = {step.expects: [] for step in part if step.expects}
+    for maker in sorted([step for step in steps if step.makes in makers], key=by_begin):
+        makers[maker.makes].append(maker)
+    found = list(part)
+    for step in part:
+        if writes := makers.get(step.expects):
+            found.append(writes[max(0, bisect_right(writes, step.ended, key=by_begin) - 1)])
+    return list(dict.fromkeys(found))
+
+
+def _invalid(
+    name: str, part: Sequence[Step], steps: Sequence[Step], operations: Sequence[Operation]
+) -> Verdict:
+    """Return the verdict on a part that no order explains. Its writes make it readable."""
+    shown = sorted(_with_writes(part, steps), key=by_begin)
+    witness = [operations[step.operation] for step in shown]
+    reason = f"no order explains these {len(shown):,} of {len(operations):,} operations on {name}"
+    written = {step.makes: step.began for step in reversed(shown)}
+    unwritten = [s for s in part if s.expects and written.get(s.expects, math.inf) > s.ended]
+    if unwritten:
+        # An empty value needs no write: it is wrong only for its time.
+        step = min(unwritten, key=lambda step: (step.expects in EMPTY, -step.began))
+        cause, source = _cause(step, steps, operations)
+        if source or step.expects not in EMPTY:
+            reason = f"{name} had {shortened(step.expects)}, which {cause}"
+            witness += [source] if source and source not in witness else []
+    return Verdict(INVALID, reason, tuple(sorted(witness, key=by_begin)))
+
+
+def _cause(
+    step: Step, steps: Sequence[Step], operations: Sequence[Operation]
+) -> tuple[str, Operation | None]:
+    """Say why a step may have seen a value that nobody had written, and which write is to blame."""
+    for one in operations:
+        if one.result == FAIL and one.began <= step.ended and effect(one)[1] == step.expects:
+            return f"only a {one.kind} that failed had written", one
+    retyped = {canonical(step.expects)}
+    with suppress(ValueError, RecursionError):
+        if isinstance(value := json.loads(step.expects), str):
+            retyped = {canonical(json.loads(value))}
+    for other in steps:
+        if other.makes in retyped and other.began <= step.ended:
+            cause = f"nobody had written: {shortened(other.makes)} is of another type"
+            return cause, operations[other.operation]
+    if any(other.ended < step.began and other.makes for other in steps):
+        return "nobody had written", None
+    return "nobody had written: if it began with that value, record it as a write first", None

@@ -1,0 +1,194 @@
+"""Decide in O(n log n) whether a register is linearizable, if no value is written twice. Pure.
+
+Each read then names its write. A write, the swaps that continue from its value, and the reads of
+all these values form a chain, which no other step can interrupt. The chain's zone lies between its
+earliest end and its latest begin. An order exists unless a chain contradicts itself, or two chains
+each have a step that precedes a step of the other.
+
+Gibbons and Korach, Testing Shared Memories, 1997; the word zone is from Golab, Li and Shah,
+Analyzing Consistency Properties for Fun and Profit, 2011.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
+
+from faultline.history.linearizability.steps import EMPTY, Step, by_begin, by_end, timed
+
+
+class _Zone(msgspec.Struct, gc=False):
+    """A chain's step that ends first, and its step that begins last."""
+
+    first: Step
+    last: Step
+
+    def precedes(self, other: _Zone) -> bool:
+        return self.first.ended < other.last.began
+
+
+class _Conflict(Exception):
+    """No order has all the steps in ``args``."""
+
+
+class Zones:
+    """The checker of the values that only one step makes.
+
+    If other values are ``repeated`` it may overlook an error, but each that it finds is one.
+    """
+
+    def __init__(self, steps: Sequence[Step], deadline: float) -> None:
+        self._deadline = deadline
+        times_made = Counter(step.makes for step in timed(steps, deadline) if step.makes)
+        self.repeated = {value for value, times in times_made.items() if times > 1}
+        steps = self._apart(steps)
+        self._makers = {step.makes: step for step in timed(steps, deadline) if step.makes}
+        #: Swaps that may have replaced the start value. One without an answer matters only if seen.
+        self._openers = [step for step in self._makers.values() if step.expects in EMPTY]
+        if self._openers:
+            seen = {step.expects for step in timed(steps, deadline)}
+            self._openers = [s for s in self._openers if s.ended < math.inf or s.makes in seen]
+
+    def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
+        """Return a few steps of the part that no order explains, whatever the others did; or []."""
+        found = {step.operation for step in self._conflict(self._apart(part))}
+        return [step for step in part if step.operation in found] if found else []
+
+    def _apart(self, steps: Sequence[Step]) -> Sequence[Step]:
+        """Replace repeated values: a step expects none, and leaves a value that nobody sees."""
+        if not (repeated := self.repeated):
+            return steps
+        return [
+            msgspec.structs.replace(
+                step,
+                expects="" if step.expects in repeated else step.expects,
+                makes=f"#{step.operation}"
+                if (step.makes or step.expects) in repeated
+                else step.makes,
+            )
+            for step in timed(steps, self._deadline)
+        ]
+
+    def _conflict(self, part: Sequence[Step]) -> Sequence[Step]:
+        if not part:
+            return []
+        # These two steps limit how long the register can have had its start value.
+        first = min(timed(part, self._deadline), key=by_end)
+        others = (s for s in timed(part, self._deadline) if s.makes or s.expects != first.expects)
+        other = min(others, key=by_end, default=None)
+        found = [first, other or first]
+        for rest, opener in self._starts(part, first, other.ended if other else math.inf):
+            proofs: dict[str, Step] = {}
+            try:
+                _compare(self._zones(rest, opener, proofs), self._deadline)
+            except _Conflict as conflict:
+                found += [proofs[step.makes] if step.makes else step for step in conflict.args]
+            else:
+                return []
+        return found
+
+    def _starts(
+        self, part: Sequence[Step], first: Step, changed: float
+    ) -> Iterator[tuple[Iterable[Step], Step | None]]:
+        """Yield each way to start: the steps that remain, and the swap that found the start value.
+
+        A read of the start value comes first and is left out, unless it began after another kind
+        of step had ended. So a later write of the same value is no second write.
+        """
+        early = {s.expects for s in timed(part, self._deadline) if s.began <= first.ended}
+        early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
+        for value in [value for value in EMPTY if value in early] or EMPTY[:1]:
+            until = changed if value == first.expects else first.ended
+            swaps = [s for s in self._openers if s.expects == value and s.began <= until]
+            for opener in (*swaps, None):
+                steps = timed(part, self._deadline)
+                yield [s for s in steps if s.expects != value or s.makes or s.began > until], opener
+
+    def _zones(
+        self, part: Iterable[Step], opener: Step | None, proofs: dict[str, Step]
+    ) -> Iterator[_Zone]:
+        """Yield the zones of all chains that the part needs. Raises _Conflict.
+
+        ``proofs`` receives, for each value that the register had, a step of the part that shows it.
+        """
+        reads: dict[str, list[Step]] = defaultdict(list)
+        for step in timed(part, self._deadline):
+            if step.makes:
+                proofs[step.makes] = step
+            else:
+                reads[step.expects].append(step)
+                proofs.setdefault(step.expects, step)
+        writes, swaps = self._changes(proofs, opener)
+        for write in timed(writes, self._deadline):
+            zone = _Zone(write, write)
+            for group in self._chain(write, swaps, reads):
+                first, last = min(group, key=by_end), max(group, key=by_begin)
+                if first.ended < zone.last.began:
+                    raise _Conflict(first, zone.last)
+                if first.ended < zone.first.ended:
+                    zone.first = first
+                if last.began > zone.last.began:
+                    zone.last = last
+            if write is opener:
+                zone.first = msgspec.structs.replace(write, ended=-math.inf)
+            yield zone
+        if swaps:  # no write leads to these: they form a circle
+            raise _Conflict(swaps.popitem()[1])
+
+    def _changes(
+        self, proofs: dict[str, Step], opener: Step | None
+    ) -> tuple[list[Step], dict[str, Step]]:
+        """Return the writes that happened, and the swaps by their old values. Adds to proofs."""
+        writes: list[Step] = []
+        swaps: dict[str, Step] = {}
+        values = list(proofs)
+        while values:
+            needed = []
+            for value in timed(values, self._deadline):
+                maker = self._makers.get(value)
+                if maker is None:
+                    raise _Conflict(proofs[value])
+                if not maker.expects or maker is opener:
+                    writes.append(maker)
+                elif swaps.setdefault(maker.expects, maker) is not maker:
+                    raise _Conflict(maker, swaps[maker.expects])
+                elif maker.expects not in proofs:
+                    proofs[maker.expects] = proofs[value]
+                    needed.append(maker.expects)
+            values = needed
+        return writes, swaps
+
+    def _chain(
+        self, write: Step, swaps: dict[str, Step], reads: dict[str, list[Step]]
+    ) -> Iterator[list[Step]]:
+        """Yield in turn the reads of a value, and the swap that replaced it. Removes both."""
+        value = write.makes
+        while True:
+            if time.monotonic() > self._deadline:
+                raise TimeoutError
+            if value in reads:
+                yield reads.pop(value)
+            if value not in swaps:
+                return
+            swap = swaps.pop(value)
+            yield [swap]
+            value = swap.makes
+
+
+def _compare(zones: Iterable[_Zone], deadline: float) -> None:
+    """Raise _Conflict if two zones each precede the other.
+
+    A chain that precedes itself holds the register for its whole zone. Any other can happen at one
+    moment of its zone.
+    """
+    holder = None
+    ordered = sorted(zones, key=lambda zone: min(zone.first.ended, zone.last.began))
+    for zone in timed(ordered, deadline):
+        if holder and holder.precedes(zone) and zone.precedes(holder):
+            raise _Conflict(holder.first, holder.last, zone.first, zone.last)
+        if zone.precedes(zone):
+            holder = zone

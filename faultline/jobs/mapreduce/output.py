@@ -1,0 +1,69 @@
+"""The output of a map-reduce job on this machine, if the hosts are its namespaces.
+
+The parts are in a folder of the workers' user, and the output belongs to the user in whose
+folder it lies. Each file is opened with its owner's rights, because root would follow an owner's
+link.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import secrets
+import shutil
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from faultline.jobs.state.job_names import JobError
+from provision.user_files.owner import acting_as_owner
+from wc.core.files.atomic_file import sync_folder
+
+SUCCESS = "_SUCCESS"
+
+
+def require_possible(output: Path) -> None:
+    """Raise JobError if the output exists, or if its folder cannot be written."""
+    if os.path.lexists(output):
+        raise JobError(f"--output {output}: exists; choose another, or remove it")
+    try:
+        with acting_as_owner(output):
+            output.parent.mkdir(parents=True, exist_ok=True)
+            TemporaryDirectory(dir=output.parent.resolve()).cleanup()
+    except OSError as error:
+        raise JobError(f"--output {output}: {output.parent}: {error.strerror}") from None
+
+
+def fetch(folder: Path, output: Path, reduces: int) -> None:
+    """Copy all parts from a folder. The output appears once it is complete. Raises OSError."""
+    unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
+    with acting_as_owner(output):
+        unfinished.mkdir(parents=True)
+    try:
+        for number in range(reduces):
+            name = f"part-{number:05}"
+            with acting_as_owner(folder):
+                source = (folder / name).open("rb")
+            with acting_as_owner(output), source, (unfinished / name).open("wb") as target:
+                shutil.copyfileobj(source, target, 1 << 20)
+                target.flush()
+                os.fsync(target.fileno())
+        with acting_as_owner(output):
+            (unfinished / SUCCESS).touch()
+            sync_folder(unfinished)
+            unfinished.rename(output)
+            sync_folder(output.parent)
+    except BaseException:
+        with acting_as_owner(output):
+            shutil.rmtree(unfinished, ignore_errors=True)
+        raise
+
+
+def digests(output: Path) -> dict[str, str]:
+    """Return the SHA-256 of each part, by name. Raises OSError."""
+    digest_by_name = {}
+    with acting_as_owner(output):
+        for path in sorted(output.iterdir()):
+            if path.name != SUCCESS:
+                with path.open("rb") as file:
+                    digest_by_name[path.name] = hashlib.file_digest(file, "sha256").hexdigest()
+    return digest_by_name

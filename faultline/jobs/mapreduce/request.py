@@ -1,0 +1,109 @@
+"""Check the options of a map-reduce job on the cluster."""
+
+from __future__ import annotations
+
+import os
+import tokenize
+from dataclasses import dataclass
+from pathlib import Path
+
+from faultline.jobs.mapreduce.hosts import has_output_here
+from faultline.jobs.planning import input_patterns
+from faultline.jobs.planning.specifying import require_good_name
+from faultline.jobs.state import job_names
+from provision.connect.factory import abilities
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Listed, Typed, count, duration, listed, one_of
+from provision.reporting.exit_codes import UsageError
+from wc.core.files.user_paths import absolute
+from wc.jobs.spec import NAME
+from wc.jobs.tasks import Tasks
+
+READER = one_of("lines", "numbered-lines", "file", "chunk")
+SECONDS = duration(0.1)
+#: Default timeout of a task in seconds.
+TASK_SECONDS = 600.0
+
+
+@dataclass(frozen=True)
+class Request:
+    """The options of a map-reduce job.
+
+    ``is_new``: the name was made for this job, so no other job has it. ``maps``: the approximate
+    number of map tasks, 0 for one that suits the workers. ``speculate``: whether slow tasks are
+    copied.
+    """
+
+    name: str
+    is_new: bool
+    input: str
+    maps: int
+    speculate: bool
+    tasks: Tasks
+
+
+def request(
+    inventory: Inventory,
+    app: str,
+    inputs: list[str],
+    output: str,
+    *,
+    name: Typed = None,
+    arg: Listed = None,
+    reader: Typed = None,
+    maps: Given = None,
+    reduces: Given = None,
+    folder: str | os.PathLike[str] | None = None,
+    no_speculation: bool = False,
+    task_timeout: Given = None,
+    skip_bad_records: Given = None,
+) -> Request:
+    """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
+    if not inventory.job.shared_files:
+        raise UsageError(
+            "--engine cluster: its hosts share no files, through which map and reduce tasks "
+            "exchange data; use another --engine"
+        )
+    try:
+        with tokenize.open(app) as file:
+            source = file.read()
+    except OSError as error:
+        raise UsageError(f"--app {app}: {error.strerror}") from None
+    except (SyntaxError, UnicodeDecodeError) as error:
+        raise UsageError(f"--app {app}: {error}; save it as UTF-8") from None
+    job_name = name or job_names.automatic("map-reduce")
+    require_good_name(job_name)
+    if not NAME.fullmatch(f"{job_name}-map"):
+        raise UsageError(f"--name {name}: at most 60 characters; its map tasks are job NAME-map")
+    if has_output_here(inventory, output):
+        output = absolute(output)
+    elif "://" not in output and not os.path.isabs(output):
+        raise UsageError(f"--output {output}: give an absolute path, that all hosts share")
+    tasks = Tasks(
+        kind="map",
+        app=str(Path(app)),
+        source=source,
+        arguments=dict(argument.partition("=")[::2] for argument in listed(arg, None)),
+        reader=READER.optional("--reader", reader, ""),
+        reduces=count(1, 9999).optional("--reduces", reduces, 1),
+        folder=_folder(inventory, os.fspath(folder or ""), output, job_name),
+        output=output,
+        most_bad=count().optional("--skip-bad-records", skip_bad_records, 0),
+        seconds=SECONDS.optional("--task-timeout", task_timeout, TASK_SECONDS),
+    )
+    number = count(1, 100_000).optional("--maps", maps, 0)
+    globs = input_patterns.joined(inputs)
+    return Request(job_name, not name, globs, number, not no_speculation, tasks)
+
+
+def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:
+    """Return the folder for intermediate files, which all workers can write. Raises UsageError."""
+    if typed:
+        return f"{absolute(typed)}/.{name}"
+    if abilities(inventory).is_local:
+        return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
+    if "://" in output:
+        raise UsageError(
+            "--folder is missing: name a folder that all hosts share, for intermediate files"
+        )
+    return f"{os.path.dirname(output)}/.{name}"

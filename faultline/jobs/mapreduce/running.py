@@ -1,0 +1,188 @@
+"""Run a map-reduce job on the cluster: a job of map tasks, then one of reduce tasks.
+
+Both are ordinary jobs whose splits are tasks, so leases, takeover and speculative copies work as in
+any job. If the command is interrupted, the same command with the job's name completes the job.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from faultline.jobs.mapreduce import output
+from faultline.jobs.mapreduce.hosts import ask, has_output_here
+from faultline.jobs.mapreduce.request import Request
+from faultline.jobs.planning import specifying, submission
+from faultline.jobs.planning.deal_files import Row, size_of
+from faultline.jobs.planning.plan_files import plan
+from faultline.jobs.planning.submission import Job
+from faultline.jobs.progress import progress_bar, workers
+from faultline.jobs.progress.job_progress import Progress, follow
+from faultline.jobs.progress.job_results import figures, summary_lines
+from faultline.jobs.progress.recording import try_to_record
+from faultline.jobs.state import finding
+from faultline.jobs.state.job_names import JobError
+from faultline.runs import recorded
+from faultline.wc_client.hosts import Answer, Cluster, HostError
+from provision.reporting.exit_codes import FAILED, CommandError
+from provision.reporting.result import Listener
+from wc.jobs.tasks import Tasks
+
+#: The position in a row of `plan` of the flag that a file must not be split.
+WHOLE = 4
+
+
+class IncompleteJobError(CommandError):
+    """Some tasks were given up, so there is no output."""
+
+    kind = "job"
+    code = FAILED
+
+
+def run(
+    cluster: Cluster, request: Request, listener: Listener, begun: Callable[[], None]
+) -> Answer:
+    """Run a map-reduce job. Returns a summary (wc/mapreduce/summary.py).
+
+    ``begun`` is called just before workers may begin.
+
+    Raises IncompleteJobError, JobError, HostError, OSError.
+    """
+    start, tasks = time.monotonic(), request.tasks
+    here = has_output_here(cluster.inventory, request.tasks.output)
+    if here:
+        output.require_possible(Path(request.tasks.output))
+    app = ask(cluster, "begin-tasks", tasks)
+    tasks = replace(tasks, reader=app["reader"])
+    with _cleanup_on_error(cluster, request, resumed=app["known"]) as keep:
+
+        def follow_tasks(name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> Job:
+            def began(_: str) -> None:
+                keep()
+                begun()
+
+            options = _options(request, name, tasks, rows, split)
+            job = submission.start(cluster, options, began)
+            if job.attached and not app["known"]:
+                raise JobError(
+                    f"job {job.name} exists, but its files are gone; choose another --name, or "
+                    f"first run fab delete-job --job {job.name}"
+                )
+            listener.say(f"job {job.name}: {tasks.kind} tasks of {tasks.app}")
+            with listener.live(progress_bar.reporter) as report:
+                progress = follow(cluster, job.spec, report, anew=not job.attached)
+            _conclude(cluster, job, progress, listener)
+            return job
+
+        existing = None if request.is_new else finding.find(cluster, request.name)
+        if existing:  # of reduce tasks, or another job
+            last = _options(request, request.name, replace(tasks, kind="reduce"), [], "auto")
+            specifying.require_same(last, existing)
+        rows = _inputs(cluster, request, listener)
+        total = sum(map(size_of, rows))
+        split = total // request.maps + 1 if request.maps else "auto"
+        if not app["splittable"]:
+            least = split if isinstance(split, int) else specifying.SMALLEST_SPLIT
+            for row in rows:  # a smaller file is never cut, and may share a task
+                row[WHOLE] |= size_of(row) > least
+        maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
+        sizes = dict(_counters(cluster, maps.name))
+        parts = [f"part-{number:05}" for number in range(tasks.reduces)]
+        rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
+        tasks = replace(tasks, kind="reduce", maps=maps.name)
+        reduces = follow_tasks(request.name, tasks, rows, "auto")
+        summary = ask(cluster, "end-tasks", tasks, reduces.name)
+        if here:
+            folder = Path(tasks.folder) / "output"
+            try:
+                output.fetch(folder, Path(request.tasks.output), tasks.reduces)
+            except OSError as error:
+                raise JobError(
+                    f"--output {request.tasks.output}: {error}; all tasks are done: then run the "
+                    f"same command with --name {request.name} to get the output"
+                ) from error
+        ask(cluster, "clear-tasks", tasks)
+    return {
+        "job": reduces.name,
+        "output": request.tasks.output,
+        "maps": summary.pop("maps"),
+        "reduces": tasks.reduces,
+        "seconds": round(time.monotonic() - start, 3),
+        **summary,
+    }
+
+
+@contextmanager
+def _cleanup_on_error(
+    cluster: Cluster, request: Request, *, resumed: bool
+) -> Iterator[Callable[[], None]]:
+    """Delete the intermediate files after an error, unless workers may still use them.
+
+    Yields a function to call when workers may begin. After that, the files are deleted only if
+    tasks were given up.
+    """
+    keeps = resumed
+
+    def keep() -> None:
+        nonlocal keeps
+        keeps = True
+
+    try:
+        yield keep
+    except BaseException as error:
+        if not keeps or isinstance(error, IncompleteJobError):
+            try:
+                ask(cluster, "clear-tasks", request.tasks)
+            except HostError as problem:
+                error.add_note(f"{request.tasks.folder} is not removed: {problem}")
+        raise
+
+
+def _inputs(cluster: Cluster, request: Request, listener: Listener) -> list[Row]:
+    listings = plan(cluster, request.input, "whitespace", True, report=listener.say)
+    return [row for listing in listings.values() for row in listing]
+
+
+def _options(
+    request: Request, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
+) -> specifying.Request:
+    return specifying.Request(
+        input=request.input,
+        name=name,
+        tokenizer="whitespace",
+        encoding_errors="strict",
+        split_size=split,
+        shared=True,
+        speculate=request.speculate,
+        publish=0,
+        tasks=tasks,
+        rows=rows,
+        is_new=request.is_new,
+    )
+
+
+def _conclude(cluster: Cluster, job: Job, progress: Progress, listener: Listener) -> None:
+    """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
+    data = recorded.ask(cluster, job.name, job.spec.created)
+    table = workers.lines(workers.of_run(cluster, job.name, data))
+    for line in (*table, *summary_lines(job.spec, progress)):
+        listener.say(line)
+    results = {"complete": progress.complete, **figures(job.spec, progress)}
+    try_to_record(cluster, job.spec, results, listener, recorded_data=data)
+    if not progress.complete:
+        raise IncompleteJobError(
+            f"job {job.name}: some tasks were given up, so there is no output; `fab logs --job "
+            f"{job.name}` shows what the app printed"
+        )
+
+
+def _counters(cluster: Cluster, job: str) -> list[tuple[str, int]]:
+    answer = cluster.first(
+        lambda host: cluster.ask(host, "top", "--job", job, "--limit", "0"),
+        cluster.inventory.replicas,
+    )
+    return [(str(name), int(count)) for name, count in answer["words"]]

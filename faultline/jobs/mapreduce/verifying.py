@@ -1,0 +1,50 @@
+"""Verify a map-reduce job: repeat its tasks in one process, and compare the outputs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from faultline.history.verdict import UNKNOWN, Verdict
+from faultline.jobs.mapreduce import output
+from faultline.jobs.mapreduce.hosts import ask, has_output_here
+from faultline.wc_client.hosts import Answer, Cluster, HostError
+from provision.inventory.model import Host
+from wc.jobs.spec import JobSpec
+
+
+def verify(cluster: Cluster, spec: JobSpec, report: Callable[[str], None]) -> Answer:
+    """Return {"verdict", "output", "parts": their number, "differences": [part], "reason"}.
+
+    The verdicts are those of other jobs (counts/comparison.py). ``report`` is called with the
+    progress in words.
+    """
+    tasks = spec.tasks
+    assert tasks  # noqa: S101 - narrows the type
+    answer = {"verdict": UNKNOWN, "output": tasks.output, "parts": 0, "differences": []}
+    if tasks.kind == "map":
+        reason = "it did map tasks only; verify the job of the reduce tasks, which has the output"
+        return {**answer, "reason": reason}
+
+    def expect(host: Host) -> Answer:
+        line: Answer = {}
+        for line in cluster.stream(host, "expect-output", "--job", spec.name):
+            if "done" in line:
+                report(f"repeating the tasks one by one: {line['done']} of {line['of']}")
+        return dict(line["digests"])
+
+    try:
+        here = has_output_here(cluster.inventory, tasks.output)
+        actual = output.digests(Path(tasks.output)) if here else ask(cluster, "digests", tasks)
+        expected = cluster.first(expect, cluster.inventory.origins)
+    except (HostError, OSError) as error:
+        return {**answer, "reason": str(error)}
+    names = sorted(expected.keys() | actual.keys())
+    differences = [name for name in names if expected.get(name) != actual.get(name)]
+    return {
+        **answer,
+        "verdict": Verdict.of(differences, ()).verdict,
+        "parts": len(expected),
+        "differences": differences,
+        "reason": "",
+    }

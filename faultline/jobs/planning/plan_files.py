@@ -1,0 +1,92 @@
+"""Planning: list the files that a job counts, on the hosts that will read them."""
+
+from __future__ import annotations
+
+import gc
+import json
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from faultline.jobs.planning.deal_files import Row
+from faultline.jobs.planning.input_patterns import fits_argument
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.connect.hosts import results_or_raise
+from provision.inventory.model import Host
+from wc.core.files.links import without_secrets
+
+#: Timeout of a plan in seconds; a million files take one minute on a busy machine.
+PLAN_SECONDS = 3600.0
+#: Seconds until the first progress report, and between two reports. Each report asks the hosts,
+#: which takes a little of the processor time that planning needs.
+FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
+
+
+def plan(
+    cluster: Cluster,
+    pattern: str,
+    tokenizer: str,
+    shared: bool,
+    errors: str = "strict",
+    *,
+    none_ok: bool = False,
+    records: int = 0,
+    report: Callable[[str], None] = lambda _: None,
+) -> dict[str, list[Row]]:
+    """Return the matching files by origin; with shared files, the listing of one origin.
+
+    ``errors``: "replace" accepts text that is not UTF-8. ``records``: the number of records in a
+    row; with 0, each file is a row. ``report`` is called with the progress in words, if planning
+    takes long. Raises HostError.
+    """
+    origins = cluster.inventory.origins
+    # Every user of a host sees command lines. A host of an earlier version reads only these.
+    is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
+    stdin = None if is_argument else json.dumps(pattern)
+    words = ["plan", "--input", "-" if stdin else pattern, "--tokenizer", tokenizer]
+    words += ["--errors", errors] if errors != "strict" else []
+    words += ["--none-ok"] if none_ok or not shared else []
+    words += ["--records", str(records)] if records else []
+
+    def ask(host: Host) -> Any:
+        return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
+
+    gc.disable()  # for a million files it takes longer than reading them, and frees nothing
+    try:
+        with _reporting(cluster, origins, report):
+            if shared:
+                listing = cluster.first(ask, origins)
+                return {str(listing["host"]): listing["files"]}
+            answered = results_or_raise(cluster.on_all(ask, origins))
+            return {name: answer["files"] for name, answer in answered.items()}
+    finally:
+        gc.enable()
+
+
+@contextmanager
+def _reporting(
+    cluster: Cluster, hosts: Iterable[Host], report: Callable[[str], None]
+) -> Iterator[None]:
+    stop = threading.Event()
+
+    def poll() -> None:
+        wait, reported = FIRST_SECONDS, False
+        while not stop.wait(wait):
+            wait = REPORT_SECONDS
+            results = cluster.on_all(lambda host: cluster.ask(host, "planning"), hosts)
+            # A host of an earlier version lacks this command.
+            numbers = [a["files"] for a in results.values() if not isinstance(a, HostError)]
+            counts = [count for count in numbers if count is not None]
+            # Once a host has made its plan, it sends the list.
+            progress = f"{sum(counts):,} files so far" if counts else "the list is on its way"
+            if (counts or reported) and not stop.is_set():
+                reported = True
+                report(f"planning: {progress}")
+
+    thread = threading.Thread(target=poll, name="planning", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()

@@ -1,0 +1,226 @@
+"""The progress of a job over all its origins, followed until the job ends.
+
+A thread follows each origin's host. A host that stops answering is shown as unreachable and tried
+again: the job does not depend on being followed.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from faultline.jobs.state.job_state import JobState, ask, job_state, merge_wait_reasons
+from faultline.wc_client.hosts import Answer, Cluster, HostError
+from provision.inventory.model import Host
+from provision.reporting.exit_codes import CommandError
+
+if TYPE_CHECKING:  # slow to import, and `status` does without
+    from wc.jobs.spec import JobSpec
+
+#: Seconds between two attempts to reach a host, and between two reports.
+RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
+#: Once a job has not changed for this many seconds, its state is read, again at this interval.
+STATE_SECONDS = 3.0
+#: Seconds to wait for an unreachable origin once the job has ended on all others.
+LAST_SECONDS = 10.0
+
+#: The phases of an origin, in order; a job is in the earliest phase of its origins.
+PHASES = ("waiting", "unreachable", "enqueueing", "counting", "converging", "publishing", "done")
+
+
+class JobDeleted(CommandError):
+    """The job was deleted while it was followed."""
+
+    kind = "job"
+
+
+@dataclass
+class Progress:
+    """A job's progress over all origins: bytes of input, and seconds since following began."""
+
+    origins: dict[str, Answer] = field(default_factory=dict)
+    seconds: float = 0.0
+    lost_contact: list[str] = field(default_factory=list)
+    """Origins that stopped answering before they reported the job's end; all others reported it."""
+    deleted: bool = False
+    """True if a host reports that the job was deleted."""
+    counted_before: int | None = 0
+    """Bytes that had been counted when following began; None until all origins have answered."""
+    state: JobState | None = None
+    """The state of the whole job, once nothing has changed for STATE_SECONDS."""
+
+    def _sum(self, key: str) -> int:
+        return sum(int(origin.get(key, 0)) for origin in self.origins.values())
+
+    @property
+    def splits(self) -> int:
+        return self._sum("splits")
+
+    @property
+    def settled(self) -> int:
+        return self._sum("applied") + self._sum("dead")
+
+    @property
+    def bytes(self) -> int:
+        return self._sum("bytes")
+
+    @property
+    def counted(self) -> int:
+        return self._sum("counted")
+
+    @property
+    def had_ended(self) -> bool:
+        """True if the job had ended on all origins before following began."""
+        return all(origin.get("had_ended") for origin in self.origins.values())
+
+    @property
+    def rate(self) -> float:
+        """Bytes counted per second since following began; 0.0 if unknown."""
+        if self.counted_before is None or not self.seconds:
+            return 0.0
+        return max(0, self.counted - self.counted_before) / self.seconds
+
+    @property
+    def phase(self) -> str:
+        phases = [PHASES.index(origin["phase"]) for origin in self.origins.values()]
+        return PHASES[min(phases, default=0)]
+
+    @property
+    def figures(self) -> tuple[str, int, int]:
+        """The values that change while the job makes progress."""
+        return self.phase, self.settled, self.counted
+
+    @property
+    def errors(self) -> dict[str, str]:
+        """Origins whose host or Redis does not answer, with the reasons."""
+        return {name: o["error"] for name, o in self.origins.items() if "error" in o}
+
+    @property
+    def wait_reasons(self) -> dict[str, str]:
+        """Why drivers and workers wait, by the process or replica concerned."""
+        running = {name: o for name, o in self.origins.items() if "outcome" not in o}
+        return merge_wait_reasons({name: o.get("troubles", {}) for name, o in running.items()})
+
+    @property
+    def outcomes(self) -> dict[str, Answer]:
+        return {name: o["outcome"] for name, o in self.origins.items() if "outcome" in o}
+
+    @property
+    def complete(self) -> bool:
+        return all(outcome["complete"] for outcome in self.outcomes.values())
+
+    @property
+    def away(self) -> list[str]:
+        """Origins that were away when the others ended the job: they did not answer, or their Redis
+        took no writes."""
+        away = {name for outcome in self.outcomes.values() for name in outcome["away"]}
+        return sorted((away | set(self.lost_contact)) - self.outcomes.keys())
+
+    @property
+    def unreachable(self) -> set[str]:
+        """Origins that do not answer and have not reported the job's end."""
+        unreachable = {name for name, o in self.origins.items() if o["phase"] == "unreachable"}
+        return unreachable - self.outcomes.keys()
+
+    @property
+    def ended(self) -> bool:
+        """True if every origin has reported the job's end, or is away and does not answer."""
+        return self.outcomes.keys() | (self.unreachable & set(self.away)) == self.origins.keys()
+
+
+def follow(
+    cluster: Cluster, spec: JobSpec, report: Callable[[Progress], None], *, anew: bool = True
+) -> Progress:
+    """Report progress until the job has ended on every origin that answers.
+
+    ``anew`` is true if the job has just started, so that all counted bytes were counted since.
+    Origins that are away do not delay the end: others adopt their splits. Ctrl-C stops following,
+    not the job. Raises JobDeleted.
+    """
+    hosts = {host.name: host for host in cluster.origins(spec)}
+    progress = Progress(
+        {o: {"phase": "waiting" if o in hosts else "unreachable"} for o in spec.origins}
+    )
+    progress.counted_before = 0 if anew else None
+    started = time.monotonic()
+    origins = set(spec.origins)
+    stop, ended = threading.Event(), threading.Event()
+    figures, changed = progress.figures, started
+
+    def ask_state() -> None:
+        while not stop.wait(STATE_SECONDS):
+            if time.monotonic() - changed >= STATE_SECONDS:
+                progress.state = job_state(spec.name, ask(cluster, spec.name))
+
+    def follow_origin(origin: str) -> None:
+        _follow_origin(cluster, hosts[origin], spec.name, progress, stop)
+        ended.set()
+
+    threads = [
+        threading.Thread(target=follow_origin, args=(o,), name=f"follow-{o}", daemon=True)
+        for o in hosts
+    ]
+    for thread in [*threads, threading.Thread(target=ask_state, name="ask-state", daemon=True)]:
+        thread.start()
+    try:
+        waiting = started
+        while any(thread.is_alive() for thread in threads) and not (
+            progress.ended or progress.deleted
+        ):
+            progress.seconds = time.monotonic() - started
+            if progress.counted_before is None and progress.phase != "waiting":
+                progress.counted_before, started = progress.counted, time.monotonic()
+            if progress.figures != figures:
+                figures, changed, progress.state = progress.figures, time.monotonic(), None
+            report(progress)
+            # One outcome is enough: a job ends when the splits of all origins are settled.
+            if not progress.outcomes or progress.outcomes.keys() | progress.unreachable != origins:
+                waiting = time.monotonic()
+            elif time.monotonic() > waiting + LAST_SECONDS:
+                progress.lost_contact = sorted(progress.unreachable)
+            ended.wait(REPORT_SECONDS)
+            ended.clear()
+    finally:
+        stop.set()
+    if progress.deleted:
+        raise JobDeleted(f"job {spec.name}: it was deleted (fab delete-job or cancel-job)")
+    progress.state = None
+    progress.seconds = time.monotonic() - started
+    report(progress)
+    return progress
+
+
+def current_progress(cluster: Cluster, spec: JobSpec) -> Progress:
+    """Return the current progress of a job, without following it."""
+
+    def ask_origin(host: Host) -> Answer:
+        return next(cluster.stream(host, "watch", "--job", spec.name))
+
+    answers = cluster.on_all(ask_origin, cluster.origins(spec))
+    states = {name: a for name, a in answers.items() if not isinstance(a, HostError)}
+    return Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
+
+
+def _follow_origin(
+    cluster: Cluster, host: Host, job: str, progress: Progress, stop: threading.Event
+) -> None:
+    origins = progress.origins
+    while not stop.is_set():
+        try:
+            for update in cluster.stream(host, "watch", "--job", job):
+                if update["phase"] == "deleted":
+                    progress.deleted = True
+                    return
+                # An update of a host whose Redis does not answer has no figures: keep the last.
+                had_ended = {"had_ended": update["phase"] == "done"}
+                origins[host.name] = {**had_ended, **origins[host.name], **update}
+                if "error" not in update:
+                    origins[host.name].pop("error", None)
+                if update["phase"] == "done" or stop.is_set():
+                    return
+        except HostError as error:
+            origins[host.name] |= {"phase": "unreachable", "error": error.reason, "troubles": {}}
+        stop.wait(RETRY_SECONDS)

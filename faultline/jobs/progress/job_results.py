@@ -1,0 +1,222 @@
+"""Describe the results of a job in words: its summary, and a revision."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, TypedDict
+
+from faultline.jobs.progress.job_progress import Progress
+from faultline.wc_client import drift
+from faultline.wc_client.hosts import Answer
+from provision.reporting.formats import format_duration, format_size, plural
+from wc.core.records import JobFacts
+
+if TYPE_CHECKING:  # slow to import, and `status` does without
+    from faultline.jobs.planning.revisions import Revision
+    from wc.jobs.spec import JobSpec
+
+#: Seconds; a summary mentions publishing that took longer.
+PUBLISHING_SECONDS = 1.0
+#: Maximum number of dead splits that a summary names.
+SHOWN_DEAD = 5
+
+
+class Figures(TypedDict, total=False):
+    """A job's figures, summed over origins.
+
+    ``counted``: seconds from the job's start until all replicas had all counts and a driver had
+    summed them; ``seconds``: until the last replica had published. Both refer to the job's first
+    end; if it was ``revised``, to the first end after its files last changed. Hosts that were
+    ``away`` then are left out. ``later``: {host: time of a later publication, seconds since the
+    epoch}. ``published``: {"words", "distinct", "limit"} of the sorted set. ``losses``:
+    {"recounted", "copied"}, the splits restored after a Redis lost data.
+    """
+
+    seconds: float
+    counted: float
+    revised: bool
+    later: dict[str, float]
+    published: dict[str, int] | None
+    splits: int
+    bytes: int
+    stats: dict[str, int]
+    losses: dict[str, int]
+    away: list[str]
+
+
+def figures(spec: JobSpec, progress: Progress) -> Figures:
+    outcomes = list(progress.outcomes.values())
+    stats: Counter[str] = Counter()
+    for outcome in outcomes:
+        stats.update(outcome["stats"])
+    ends = _first_ends(progress.outcomes)
+    last = max((float(end["ended"]) for end in ends), default=0.0)
+    began = [float(end.get("began") or spec.created) for end in ends]
+    # The outcome of a job that ended under an earlier version lacks "counted".
+    summed = [float({"counted": end["ended"], **end}["counted"]) for end in ends]
+    extents = [outcome["published"] for outcome in outcomes if outcome.get("published")]
+    return {
+        "seconds": last - min(began, default=last),
+        "counted": min(
+            (end - start for end, start in zip(summed, began, strict=True)), default=0.0
+        ),
+        "revised": any(outcome.get("revision") for outcome in outcomes),
+        "later": {
+            host: float(outcome["ended"])
+            for host, outcome in progress.outcomes.items()
+            if float(outcome["ended"]) > last
+        },
+        "published": extents[0] if extents else None,
+        "splits": progress.splits,
+        "bytes": progress.bytes,
+        "stats": dict(stats),
+        "losses": losses(outcomes),
+        "away": progress.away,
+    }
+
+
+def _first_ends(outcomes: Mapping[str, Answer]) -> list[Answer]:
+    """Return how the job first ended on each host, without hosts that were away or lost their disk.
+
+    A host of an earlier version reports only its latest end.
+    """
+    firsts = {host: outcome.get("first", outcome) for host, outcome in outcomes.items()}
+    away = {name for end in firsts.values() for name in end.get("away", ())}
+    present = [end for host, end in firsts.items() if end and host not in away]
+    return present or list(outcomes.values())
+
+
+def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
+    """Return how many splits all hosts have recounted, and how many they have copied, after losses.
+
+    A host of an earlier version reports neither.
+    """
+    counts = [host.get("losses", {}) for host in hosts]
+    return {kind: sum(host.get(kind, 0) for host in counts) for kind in ("recounted", "copied")}
+
+
+def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
+    """Describe takeovers, speculative copies, duplicates, failures and losses; '' if none."""
+    numbers = {**stats, **lost}
+    parts = [
+        plural(numbers[key], singular, several)
+        for key, singular, several in (
+            ("takeovers", "split taken over", "splits taken over"),
+            ("speculations", "speculative copy of a straggler", "speculative copies of stragglers"),
+            ("duplicates", "duplicate discarded", "duplicates discarded"),
+            ("failures", "failure", "failures"),
+            ("recounted", "lost split counted again", "lost splits counted again"),
+            ("copied", "split copied between replicas", "splits copied between replicas"),
+        )
+        if numbers.get(key)
+    ]
+    if stats.get("wasted_ms"):
+        parts.append(f"{stats['wasted_ms'] / 1000:.1f} s of work wasted")
+    return ", ".join(parts)
+
+
+def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
+    """Summarise how a job ended, in a few lines."""
+    dead = dead_lines(progress)
+    totals = figures(spec, progress)
+    shed = sum(outcome.get("shed", 0) for outcome in progress.outcomes.values())
+    unsent = sum(outcome.get("unsent", 0) for outcome in progress.outcomes.values())
+    state = "incomplete" if dead or shed else "ended early" if unsent else "complete"
+    counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
+    if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
+        counted += f" and the files of {', '.join(unknown)}"
+    if spec.stream:  # its schedule, not the workers, decided how long it took
+        lines = [f"job {spec.name}: {state}, {counted}"]
+    elif totals["revised"]:
+        took = f"its last update took {format_duration(totals['seconds'])}"
+        lines = [f"job {spec.name}: {state}, {counted}; {took}"]
+    else:
+        rate = _rate(totals["bytes"], totals["seconds"])
+        took = f"in {format_duration(totals['seconds'])} ({rate})"
+        lines = [f"job {spec.name}: {state}, {counted} {took}"]
+        if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
+            rate = _rate(totals["bytes"], totals["counted"])
+            took = format_duration(totals["counted"])
+            lines.append(f"counted after {took} ({rate}); the rest was publishing")
+    if later := totals["later"]:
+        last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(later.values())))
+        lines.append(
+            f"published again on {', '.join(later)}, last at {last}: "
+            "after a fault or a retry, or on a new host"
+        )
+    if (extent := totals["published"]) and extent["words"] < extent["distinct"]:
+        lines.append(
+            f"the sorted set has the {extent['words']:,} most frequent of "
+            f"{extent['distinct']:,} words; `fab count --words` gives any other"
+        )
+    if incidents := events(totals["stats"], totals["losses"]):
+        lines.append(incidents)
+    lines += drift.repair_texts(drift.repairs(progress.outcomes))
+    lines += uncounted_lines(shed, unsent)
+    if progress.away:
+        was, its = ("was", "its") if len(progress.away) == 1 else ("were", "their")
+        lines.append(
+            f"{', '.join(progress.away)} {was} away: other hosts counted {its} splits; "
+            "a host that returns gets all results"
+        )
+    return lines + dead
+
+
+def uncounted_lines(shed: int, unsent: int) -> list[str]:
+    """Tell how many files a stream has dropped, and how many it was too short to send."""
+    told = ((shed, "shed, and not counted"), (unsent, "not sent before the end"))
+    return [f"{plural(n, 'file was', 'files were')} {what}" for n, what in told if n]
+
+
+def dead_lines(progress: Progress) -> list[str]:
+    """List the dead splits with their errors; [] if there are none."""
+    # Several origins may report the same dead split.
+    dead = {dot: error for o in progress.outcomes.values() for dot, error in o["dead"].items()}
+    if not dead:
+        return []
+    more = len(dead) - SHOWN_DEAD
+    return [
+        f"{plural(len(dead), 'split was', 'splits were')} given up:",
+        *(f"  {dot}: {why['error']}" for dot, why in sorted(dead.items())[:SHOWN_DEAD]),
+        *([f"  and {more} more (fab status --json has them all)"] if more > 0 else []),
+    ]
+
+
+def _rate(count: int, seconds: float) -> str:
+    return f"{format_size(count / seconds if seconds else 0.0)}/s"
+
+
+def revision_line(name: str, changes: Revision) -> str:
+    """Describe a revision of a job's files, in one line."""
+    files = _changed_files(changes)
+    if not files:
+        return f"job {name}: no file is new, changed or deleted"
+    return (
+        f"job {name}: {files}: {plural(changes.counted, 'split')} to count, "
+        f"{plural(changes.retracted_splits, 'split')} to retract"
+    )
+
+
+def outdated_line(name: str, changes: Revision) -> str:
+    """Return the warning that a job's files have changed since they were counted."""
+    return (
+        f"job {name}: {'out of date: ' if changes.is_certain else ''}{_changed_files(changes)}. "
+        f"`fab start-job --name {name} --update` counts what changed; "
+        "with --replace, start-job deletes this job and counts all files anew"
+    )
+
+
+def _changed_files(changes: Revision) -> str:
+    return ", ".join(
+        plural(count, singular, several)
+        for count, singular, several in (
+            (changes.new, "new file", "new files"),
+            (changes.changed, "changed file", "changed files"),
+            (changes.maybe_changed, "perhaps changed file", "perhaps changed files"),
+            (changes.deleted, "deleted file", "deleted files"),
+            (changes.retracted, "retracted file", "retracted files"),
+        )
+        if count
+    )

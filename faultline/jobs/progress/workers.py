@@ -1,0 +1,114 @@
+"""The figures of each worker, from its log of batches (wc/core/work_log.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from statistics import median
+from typing import NamedTuple, TypedDict
+
+from faultline.runs.recorded import ANSWER_SECONDS, RunData
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.reporting.formats import columns, format_size
+from wc.core.records import Snapshot
+
+#: A running job's speeds are those of the last so many seconds.
+RECENT_SECONDS = 10.0
+
+
+class Batch(NamedTuple):
+    """A line of a worker's log."""
+
+    job: str
+    ended: float
+    seconds: float
+    cpu_seconds: float
+    splits: int
+    bytes: int
+
+
+class Worker(TypedDict):
+    """A worker's part of a job. ``speed``, in bytes a second, and ``cpu``, in percent of one core,
+    are those while it counts. ``memory`` is in resident bytes. None: not measured."""
+
+    host: str
+    name: str
+    splits: int | None
+    speed: float | None
+    cpu: float | None
+    memory: int | None
+    faults: list[str]
+
+
+def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
+    """Return the workers of a host: their present speed, or their mean in a job that has ended."""
+    workers = []
+    for process in snapshot["processes"]:
+        if not (name := process["name"]).startswith("worker-"):
+            continue
+        log = [Batch(*row) for row in (snapshot["work"] or {}).get(name, ()) if row[0] == job]
+        # A fault's begin or end changes the speed, so older batches say nothing of the present.
+        changes = (f["ended"] or f["began"] for f in snapshot["past_faults"] if f["target"] == name)
+        since = max([snapshot["at"] - RECENT_SECONDS, *changes])
+        faults = [fault["text"] for fault in snapshot["faults"] if fault["target"] == name]
+        worker = _worker(host, name, log, process["memory"], faults)
+        if snapshot["work"] is None:
+            worker["splits"] = None
+        if not has_ended:  # medians, because commands such as this one disturb a few batches
+            recent = [batch for batch in log if batch.ended > since and batch.seconds]
+            worker["speed"] = _median(batch.bytes / batch.seconds for batch in recent)
+            worker["cpu"] = _median(100 * batch.cpu_seconds / batch.seconds for batch in recent)
+        workers.append(worker)
+    return workers
+
+
+def of_run(cluster: Cluster, job: str, run: RunData) -> list[Worker]:
+    """Return the workers of a job that has ended, on the hosts that answer."""
+    answers = cluster.on_all(
+        lambda host: cluster.ask(host, "work", "--job", job, timeout=ANSWER_SECONDS),
+        [host for host in cluster.inventory.hosts if host.name not in run.missing],
+    )
+    workers = []
+    for host, answer in answers.items():
+        if not isinstance(answer, HostError):
+            work, memory = answer["work"], answer["memory"]
+            for name in sorted(work | memory, key=lambda name: (len(name), name)):
+                log = [Batch(*work[name])] if name in work else []
+                workers.append(_worker(host, name, log, memory.get(name), run.faults(host, name)))
+    # Logs forget old jobs.
+    return workers if any(worker["splits"] for worker in workers) else []
+
+
+def _worker(
+    host: str, name: str, log: Sequence[Batch], memory: int | None, faults: list[str]
+) -> Worker:
+    seconds, cpu = sum(batch.seconds for batch in log), sum(batch.cpu_seconds for batch in log)
+    return Worker(
+        host=host,
+        name=name,
+        splits=sum(batch.splits for batch in log),
+        speed=sum(batch.bytes for batch in log) / seconds if seconds else None,
+        cpu=100 * cpu / seconds if cpu and seconds else None,
+        memory=memory,
+        faults=faults,
+    )
+
+
+def _median(values: Iterable[float]) -> float | None:
+    return median([*values] or [0.0]) or None
+
+
+def lines(workers: Sequence[Worker]) -> list[str]:
+    """Return a table with a heading and a line for each worker; [] without workers."""
+    rows = [
+        (
+            f"{worker['host']} {worker['name']}",
+            "?" if worker["splits"] is None else f"{worker['splits']:,}",
+            "-" if worker["speed"] is None else f"{format_size(worker['speed'])}/s",
+            "-" if worker["cpu"] is None else f"{worker['cpu']:.0f} %",
+            "-" if worker["memory"] is None else f"{worker['memory'] / 1e6:.0f} MB",
+            "; ".join(worker["faults"]),
+        )
+        for worker in workers
+    ]
+    heading = ("worker", "splits", "counts at", "CPU", "memory", "fault")
+    return columns([heading, *rows], "<>>>><") if rows else []

@@ -1,0 +1,75 @@
+"""Change a job that exists: count changed files, retract some, or retry dead splits."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import asdict
+from functools import partial
+from typing import TypedDict
+
+from faultline.counts.words import table
+from faultline.jobs.planning.revisions import Revision
+from faultline.jobs.progress import progress_bar
+from faultline.jobs.progress.job_progress import follow
+from faultline.jobs.progress.job_results import dead_lines, figures, revision_line
+from faultline.jobs.start_job import JobResult, ended, final_words, incomplete, warning
+from faultline.jobs.state import finding
+from faultline.wc_client.hosts import Cluster
+from provision.connect.hosts import results_or_raise
+from provision.inventory.model import Inventory
+from provision.reporting.formats import plural
+from provision.reporting.result import Listener, Result
+from wc.jobs.spec import JobSpec
+
+
+class Retried(TypedDict):
+    job: str
+    revived: int
+
+
+def revise(
+    inventory: Inventory,
+    change: Callable[[Cluster], tuple[JobSpec, Revision]],
+    listener: Listener,
+    *,
+    top: int = 0,
+    wait: bool,
+) -> Result[JobResult]:
+    """Revise a job's files, and follow it until every replica has the new counts."""
+    start = time.time()
+    with Cluster(inventory) as cluster:
+        spec, changes = change(cluster)
+        listener.say(revision_line(spec.name, changes))
+        answer = JobResult(job=spec.name, files=asdict(changes)) | warning(spec, listener)
+        if not wait:
+            return Result(answer)
+        with listener.live(progress_bar.reporter) as report:
+            to_end = partial(follow, cluster, spec, report, anew=False)
+            progress, words = final_words(cluster, spec.name, to_end, top, listener)
+        answer |= ended(progress, words)
+        listener.say(f"job {spec.name}: {'up to date' if progress.complete else 'incomplete'}")
+        for text in dead_lines(progress):
+            listener.say(text)
+        if changes != Revision():
+            from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - slow
+
+            results = {"complete": progress.complete, **figures(spec, progress)}
+            answer["run"] = try_to_record(cluster, spec, results, listener, start)
+    return Result(answer, table(answer["words"]) if top else (), incomplete(spec.name, progress))
+
+
+def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
+    """Try a job's dead splits again. Raises HostError if some host or replica does not answer."""
+    with Cluster(inventory) as cluster:
+        spec = finding.require(cluster, job)
+        name, hosts = spec.name, finding.all_origins(cluster, spec)
+        results = cluster.on_all(lambda host: cluster.ask(host, "retry-dead", "--job", name), hosts)
+    revived = sum(answer["revived"] for answer in results_or_raise(results).values())
+    text = f"job {name}: no split is dead"
+    if revived:
+        text = (
+            f"job {name}: {plural(revived, 'split is', 'splits are')} tried again; "
+            f"`fab start-job --name {name}` follows"
+        )
+    return Result(Retried(job=name, revived=revived), [text])

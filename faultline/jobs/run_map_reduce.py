@@ -1,0 +1,96 @@
+"""Run a map-reduce app: on the cluster's workers, or by another engine on this machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, TypedDict, cast
+
+from faultline.jobs.planning.input_patterns import fits_argument
+from faultline.wc_client.hosts import Cluster
+from provision.build.cache import DATA, PACKAGES
+from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import Detached, UsageError
+from provision.reporting.result import Listener, Result
+
+if TYPE_CHECKING:  # slow to import, and other engines do without
+    from faultline.jobs.mapreduce.request import Request
+
+
+class Output(TypedDict, total=False):
+    """The ``output``, the numbers of tasks, and the figures of wc/mapreduce/summary.py."""
+
+    job: str
+    output: str
+    maps: int
+    reduces: int
+    seconds: float
+    lines: int
+    records: int
+    shuffled: int
+    skipped: list[str]
+    slowest: tuple[str, float, float] | None
+    differ: list[str]
+    again: list[str]
+
+
+def app_file(typed: str) -> str:
+    """Return the path of an app: a file, or a bundled app by its name. Raises UsageError."""
+    bundled = {path.stem: str(path) for path in sorted((DATA / "apps").glob("*.py"))}
+    if os.path.exists(typed):
+        return typed
+    if typed not in bundled:
+        raise UsageError(f"--app {typed}: no such file, and no app of {', '.join(bundled)}")
+    return bundled[typed]
+
+
+def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Output]:
+    """Run `python -m wc.mapreduce`: the processes of engines import their main module again."""
+    words = [] if listener.is_person else ["--json"]
+    stdin = None  # an app's debugger keeps the terminal
+    if not fits_argument("\n".join(options["input"])):
+        stdin, options = json.dumps(options["input"]), {**options, "input": None}
+        words.append("--stdin")
+    for name, value in options.items():
+        for item in value if isinstance(value, list) else [value]:
+            words += [] if item is None else [f"--{name.replace('_', '-')}={item}"]
+    # A checkout is not installed, and fab also runs in its subfolders.
+    paths = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(PACKAGES))))
+    done = subprocess.run(
+        [sys.executable, "-m", "wc.mapreduce", *words],
+        input=stdin,
+        env={**os.environ, "PYTHONPATH": paths},
+        stdout=None if listener.is_person else subprocess.PIPE,
+        stderr=None if listener.out else subprocess.PIPE,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+    answer: Output = json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
+    return Result(answer, failed=(done.stderr or "")[-2000:], passed_on=done.returncode)
+
+
+def on_cluster(inventory: Inventory, job: Request, listener: Listener) -> Result[Output]:
+    from faultline.jobs.mapreduce import running  # noqa: PLC0415 - as above
+
+    begun: list[bool] = []
+    with Cluster(inventory) as cluster:
+        try:
+            summary = running.run(cluster, job, listener, lambda: begun.append(True))
+        except KeyboardInterrupt:
+            if not begun:
+                raise
+            raise Detached(
+                f"the workers continue; run the same command with --name {job.name} to follow them "
+                "and get the output"
+            ) from None
+    for warning in summary.pop("warnings"):
+        listener.warn(warning)
+    text = (
+        f"{summary['output']}: {summary['lines']:,} lines in {summary['seconds']:.1f} s, by "
+        f"{summary['maps']} map and {summary['reduces']} reduce tasks"
+    )
+    return Result(cast(Output, summary), [text])

@@ -1,0 +1,164 @@
+"""Start a stream and follow it, end it, and read its windows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, TypedDict, cast
+
+from faultline.counts.words import table
+from faultline.jobs.planning.specifying import Request
+from faultline.jobs.progress import workers as worker_figures
+from faultline.jobs.progress.job_progress import Progress, follow
+from faultline.jobs.progress.recording import try_to_record
+from faultline.jobs.start_job import final_words, incomplete
+from faultline.jobs.state import finding
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.stream import max_rate, starting, summary, view
+from faultline.runs import recorded
+from faultline.runs.folder import SHED
+from faultline.wc_client import drift
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.connect.hosts import divided
+from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import Interrupted
+from provision.reporting.result import Listener, Result
+from wc.jobs.spec import JobSpec
+
+
+class StreamResult(summary.StreamFigures, total=False):
+    """A stream that has only begun has ``job``; `--rate max` has ``rate`` and ``trials``."""
+
+    job: str
+    words: list[tuple[str, int]]
+    workers: list[worker_figures.Worker]
+    repairs: list[dict[str, Any]]
+    run: str | None
+    trials: list[max_rate.Trial]
+
+
+class EndedStream(TypedDict):
+    job: str
+
+
+class Windows(TypedDict):
+    """``windows``: those of wc/stream/windows.py. ``silent``: {host: reason}."""
+
+    job: str
+    windows: list[dict[str, Any]]
+    silent: dict[str, str]
+
+
+def stream(
+    inventory: Inventory, request: Request, listener: Listener, *, top: int, wait: bool
+) -> Result[StreamResult]:
+    """Start a stream, and follow it to its end."""
+    with Cluster(inventory) as cluster:
+        spec = starting.start(cluster, request, listener.say)
+        action = "started"
+        if request.name not in ("", spec.name):
+            action += f" (you can still call it {request.name}, the name of a deleted job)"
+        listener.say(f"stream {spec.name}: {action}")
+        if not wait:
+            return Result(StreamResult(job=spec.name))
+        to_end = partial(_follow, cluster, spec, listener)
+        progress, found = final_words(cluster, spec.name, to_end, top, listener)
+        data = recorded.ask(cluster, spec.name, spec.created)
+        figures = summary.figures(spec, progress, data)
+        workers = worker_figures.of_run(cluster, spec.name, data)
+        for line in (*worker_figures.lines(workers), *summary.lines(spec.name, figures, progress)):
+            listener.say(line)
+        run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
+        if run and figures["shed"]:
+            listener.say(f"{run}/{SHED} names the files that were shed")
+    words = found["words"]
+    answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
+    answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
+    shed = "" if figures["complete"] else f"stream {spec.name}: some files were shed"
+    return Result(answer, table(words) if top else (), incomplete(spec.name, progress) or shed)
+
+
+def highest_rate(
+    inventory: Inventory, request: Request, listener: Listener
+) -> Result[StreamResult]:
+    with Cluster(inventory) as cluster:
+        kept_up, too_much, trials = max_rate.find(cluster, request, listener)
+    text = (
+        f"highest rate that the cluster kept up with for {max_rate.TRIAL_SECONDS:g} s: "
+        f"{kept_up:,.0f} files/s ({too_much:,.0f} files/s were too many)"
+    )
+    failed = "" if kept_up else f"every rate was too high: {trials[-1]['why']}"
+    return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
+
+
+def _follow(cluster: Cluster, spec: JobSpec, listener: Listener) -> Progress:
+    """The first Ctrl-C ends the stream; the second raises Interrupted."""
+
+    def to_the_end() -> Progress:
+        with listener.live(partial(view.reporter, cluster, spec)) as report:
+            return follow(cluster, spec, report)
+
+    try:
+        return to_the_end()
+    except KeyboardInterrupt:
+        listener.was_interrupted = True
+        listener.say("\nsending stopped; counting the files already sent (Ctrl-C: leave now)")
+        try:
+            _end(cluster, spec)
+            return to_the_end()
+        except KeyboardInterrupt:
+            raise Interrupted(
+                f"stream {spec.name} still counts the files already sent; fab status shows it"
+            ) from None
+
+
+def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
+    with Cluster(inventory) as cluster:
+        spec = finding.require(cluster, job)
+        was_running = _end(cluster, spec)
+    text = f"stream {spec.name} had already ended"
+    if was_running:
+        text = f"stream {spec.name}: sending stopped; the files already sent are counted"
+    return Result(EndedStream(job=spec.name), [text])
+
+
+def _end(cluster: Cluster, spec: JobSpec) -> bool:
+    """End a stream. Returns False if it had ended before. Raises JobError if it is none, or if a
+    host does not answer and so goes on."""
+    name = spec.name
+    if not spec.stream:
+        raise JobError(f"job {name} is no stream; fab cancel-job --job {name} ends and deletes it")
+    hosts = finding.all_origins(cluster, spec)
+    answers = cluster.on_all(lambda host: cluster.ask(host, "end-stream", "--job", name), hosts)
+    if failed := [answer for answer in answers.values() if isinstance(answer, HostError)]:
+        raise JobError(
+            f"stream {name} still runs; hosts not stopped: {'; '.join(map(str, failed))}; "
+            f"run fab end-stream --job {name} again once they answer"
+        )
+    return any(isinstance(a, HostError) or not a.get("had_ended") for a in answers.values())
+
+
+def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
+    """Return the windows of all replicas, as one that was cut off may lack some. Raises HostError
+    if none answers."""
+    with Cluster(inventory) as cluster:
+        name = finding.require(cluster, job).name
+        words = ("windows", "--job", name)
+        results = cluster.on_all(lambda host: cluster.ask(host, *words), inventory.replicas)
+    answers, errors = divided(results)
+    if not answers:
+        raise next(iter(errors.values()))
+    by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
+    found = [one | {"words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
+    silent = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}
+    answer = Windows(job=name, windows=found, silent=silent)
+    return Result(answer, _window_text(answer))
+
+
+def _window_text(answer: Windows) -> Iterator[object]:
+    from faultline.jobs.progress.word_table import window_table  # noqa: PLC0415 - programs need no tables
+
+    none = f"job {answer['job']} has no window yet; fab stream --window 10s keeps some"
+    yield window_table(answer["windows"]) if answer["windows"] else none
+    for host, reason in answer["silent"].items():
+        yield f"{host} does not answer, and may have more windows: {reason}"

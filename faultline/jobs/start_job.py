@@ -1,0 +1,201 @@
+"""Start a job or attach to it, and follow it to its end."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from importlib import import_module
+from threading import Thread
+from typing import Any, cast
+
+from faultline.counts.words import first_words, table
+from faultline.jobs.planning import commit_variants, revisions, submission
+from faultline.jobs.planning.specifying import Request
+from faultline.jobs.progress import progress_bar
+from faultline.jobs.progress import workers as worker_figures
+from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
+from faultline.jobs.progress.job_results import Figures, figures, outdated_line, summary_lines
+from faultline.jobs.state import job_list
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.stream import sample
+from faultline.runs import recorded
+from faultline.wc_client import drift
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import Detached
+from provision.reporting.formats import plural
+from provision.reporting.result import Listener, Result
+from wc.core.records import Words
+from wc.jobs.spec import JobSpec
+
+
+class JobResult(Figures, total=False):
+    """A job that has only begun has ``job``, and ``attached``: it existed before.
+
+    ``files``: the numbers of those that have changed since, or None if a host does not answer.
+    ``warning``: why the counts may be wrong. ``run``: the folder of its record.
+    """
+
+    job: str
+    attached: bool
+    sample: bool
+    warning: str
+    files: dict[str, int] | None
+    complete: bool
+    words: list[tuple[str, int]]
+    host: str
+    applied: int
+    total: int | None
+    workers: list[worker_figures.Worker]
+    repairs: list[dict[str, Any]]
+    commit: str
+    run: str | None
+
+
+def start_sample(
+    inventory: Inventory, request: Request, listener: Listener, *, top: int, wait: bool
+) -> Result[JobResult]:
+    """Start a sample job, or attach to the one that runs."""
+    with Cluster(inventory) as cluster:
+        if not (name := sample.running(cluster)):
+            spec = sample.start(cluster, request)
+            return Result(JobResult(job=spec.name, attached=False, sample=True), sample.lines(spec))
+    return start_job(inventory, replace(request, name=name), listener, top=top, wait=wait)
+
+
+def start_job(
+    inventory: Inventory,
+    request: Request,
+    listener: Listener,
+    *,
+    top: int,
+    wait: bool,
+    anew: bool = False,
+) -> Result[JobResult]:
+    """Return the job's figures and its ``top`` words. ``anew`` deletes an ended job of its name."""
+    begun: list[str] = []
+    with Cluster(inventory) as cluster:
+        delete = partial(_delete_ended, cluster, listener) if anew else None
+        try:
+            job = submission.start(cluster, request, begun.append, delete, listener.say)
+            action = "attached to it" if job.attached else "started"
+            if request.name not in ("", job.name):
+                action += f" (you can still call it {request.name}, the name of a deleted job)"
+            listener.say(f"job {job.name}: {action}")
+            answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
+            if not wait:
+                return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
+            # Import what the end needs while the hosts already work.
+            for module in (
+                "faultline.jobs.progress.recording",
+                "faultline.jobs.progress.word_table",
+            ):
+                Thread(target=import_module, args=(module,), daemon=True).start()
+            with listener.live(progress_bar.reporter) as report:
+                to_end = partial(follow, cluster, job.spec, report, anew=not job.attached)
+                progress, found = final_words(cluster, job.name, to_end, top, listener)
+        except KeyboardInterrupt:
+            if not begun:  # nothing has started on any host
+                raise
+            raise Detached(
+                f"job {begun[0]} keeps running; follow it: fab start-job --name {begun[0]}"
+            ) from None
+        from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - see above
+
+        answer |= ended(progress, found)
+        if job.attached and progress.had_ended:
+            hint = "--replace counts anew"
+            listener.say(f"job {job.name}: it had already ended; nothing was counted ({hint})")
+        data = recorded.ask(cluster, job.name, job.spec.created)
+        workers = worker_figures.of_run(cluster, job.name, data)
+        for text in (*worker_figures.lines(workers), *summary_lines(job.spec, progress)):
+            listener.say(text)
+        results = cast(JobResult, {"complete": progress.complete, **figures(job.spec, progress)})
+        answer |= {**results, "workers": workers, "repairs": drift.repairs(progress.outcomes)}
+        answer["commit"] = job.spec.commit
+        outdated = _outdated(cluster, request, job, answer, listener)
+        answer["run"] = try_to_record(cluster, job.spec, results, listener, recorded_data=data)
+    words = table(answer["words"]) if top else ()
+    return Result(answer, words, failed=incomplete(job.name, progress) or outdated)
+
+
+def final_words(
+    cluster: Cluster, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
+) -> tuple[Progress, Words]:
+    """Follow a job to its end, and return its most frequent words.
+
+    A kill or a power cut may set a Redis back after the end, and its driver needs a moment to
+    notice. So the job is followed again until the words are those of an outcome.
+    """
+    warned = False
+    while True:
+        progress = follow_to_end()
+        words = first_words(cluster, job, top, progress.outcomes)
+        states = {outcome["state"] for outcome in progress.outcomes.values()}
+        if not states or words.get("digest") in (None, *states):  # an earlier version sends none
+            return progress, words
+        if not warned:
+            listener.warn(f"job {job}: waits for the driver of {words['host']} to publish again")
+            warned = True
+        time.sleep(RETRY_SECONDS)
+
+
+def ended(progress: Progress, words: Words) -> JobResult:
+    """Return the result of a job that has ended."""
+    found = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
+    return found | {"host": words["host"], "complete": progress.complete}
+
+
+def incomplete(job: str, progress: Progress) -> str:
+    """Return why a job that has ended is incomplete; "" if it is complete."""
+    if progress.complete:
+        return ""
+    errors = {
+        dot: why["error"] for o in progress.outcomes.values() for dot, why in o["dead"].items()
+    }
+    if not errors:
+        return f"job {job} is incomplete: some files were shed"
+    dead = plural(len(errors), "split was", "splits were")
+    return f"job {job} is incomplete: {dead} given up, such as {': '.join(min(errors.items()))}"
+
+
+def warning(spec: JobSpec, listener: Listener) -> JobResult:
+    """Warn if a job's counts may be wrong."""
+    if not (reason := commit_variants.warning(spec)):
+        return {}
+    listener.warn(f"warning: {reason}")
+    return {"warning": reason}
+
+
+def _delete_ended(cluster: Cluster, listener: Listener, name: str) -> None:
+    """Delete a job that has ended. Raises JobError, HostError."""
+    listing = job_list.ask(cluster)
+    job_list.require_state(listing, name, running=False)
+    later = job_list.delete(cluster, listing, [name])
+    listener.say(f"job {name}: deleted, to be counted anew")
+    for host, reason in later.items():
+        listener.say(f"{host} will delete it once it is back ({reason})")
+
+
+def _outdated(
+    cluster: Cluster, request: Request, job: submission.Job, answer: JobResult, listener: Listener
+) -> str:
+    """Compare an existing job's files with those on disk, and add the changes to the answer.
+
+    Return a description if some are certain, else "".
+    """
+    if not job.attached or not request.input:
+        return ""
+    try:
+        changes = revisions.changes_since(cluster, job.spec)
+    except (HostError, JobError) as error:
+        listener.warn(f"job {job.name}: cannot check whether its files have changed: {error}")
+        answer["files"] = None
+        return ""
+    if changes != revisions.Revision():
+        listener.warn(outdated_line(job.name, changes))
+    keys = ("new", "changed", "deleted", "maybe_changed")
+    answer["files"] = {key: vars(changes)[key] for key in keys}
+    return outdated_line(job.name, changes) if changes.is_certain else ""

@@ -1,0 +1,63 @@
+"""Find a job on the hosts by its name."""
+
+from __future__ import annotations
+
+import json
+
+from faultline.jobs.state import job_names
+from faultline.jobs.state.job_names import JobError, Names
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.connect.hosts import results_or_raise
+from provision.inventory.model import Host
+from wc.jobs.spec import JobSpec, SpecError
+
+
+def find(cluster: Cluster, name: str = "") -> JobSpec | None:
+    """Return the specification of the named or latest job; None if no reachable host has one.
+
+    The name of a deleted job finds the job that was started under this name afterwards.
+    """
+    return look_up(cluster, name)[0]
+
+
+def look_up(cluster: Cluster, name: str) -> tuple[JobSpec | None, Names | None]:
+    """Return what ``find`` does, and also all names if no job has exactly this name."""
+    if spec := _find(cluster, name):
+        return spec, None
+    names = job_names.ask(cluster)
+    later = job_names.successor(name, names)
+    return (_find(cluster, later) if later else None), names
+
+
+def _find(cluster: Cluster, name: str) -> JobSpec | None:
+    origins = cluster.inventory.origins
+    results = cluster.on_all(lambda host: cluster.ask(host, "job", "--job", name), origins)
+    specs = [spec for spec in results.values() if not isinstance(spec, HostError) and spec]
+    if not specs and all(isinstance(spec, HostError) for spec in results.values()):
+        results_or_raise(results)
+    try:
+        found = [JobSpec.from_json(json.dumps(spec)) for spec in specs]
+    except SpecError as error:
+        raise JobError(str(error)) from None
+    return max(found, key=lambda spec: spec.created, default=None)
+
+
+def require(cluster: Cluster, name: str = "") -> JobSpec:
+    """Return a job's specification, as ``find`` does. Raises JobError if there is none."""
+    spec, names = look_up(cluster, name)
+    if spec is None:
+        assert names is not None  # set if no job was found  # noqa: S101
+        raise JobError(job_names.not_found_message(name, names))
+    return spec
+
+
+def all_origins(cluster: Cluster, spec: JobSpec) -> list[Host]:
+    """Return all origins of a job. Raises JobError if one was removed from the inventory."""
+    hosts = cluster.origins(spec)
+    if removed := set(spec.origins) - {host.name for host in hosts}:
+        raise JobError(
+            f"job {spec.name} has files of {', '.join(sorted(removed))}, not in the inventory: "
+            "put the host back, or count all files anew: "
+            f"fab start-job --replace --name {spec.name} --input ..."
+        )
+    return hosts

@@ -1,0 +1,119 @@
+"""List all jobs of a cluster, and delete some of them."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import dataclass
+from typing import TypedDict
+
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.state.job_state import ENDED, JobState, job_state, unanswered
+from faultline.wc_client.hosts import Answer, Cluster, HostError
+from provision.connect.hosts import results_or_raise
+from wc.core.records import HostState, ListedJob
+
+
+class JobRow(TypedDict):
+    """A job in the list. ``created``: seconds since the epoch. ``age``: seconds. ``words``: the
+    number of distinct ones, None before they are published. ``memory``: {host: bytes in its Redis}.
+    ``files`` and ``bytes`` lack those of the hosts in ``without``, which do not answer."""
+
+    name: str
+    state: str
+    created: float
+    age: float
+    files: int
+    bytes: int
+    words: int | None
+    memory: dict[str, int]
+    without: list[str]
+
+
+@dataclass(frozen=True)
+class Listing:
+    """The jobs of a cluster, newest first. ``unreachable``: {host: reason}."""
+
+    jobs: list[JobRow]
+    unreachable: dict[str, str]
+    origins: dict[str, list[str]]
+    """The origins of each job."""
+
+
+def ask(cluster: Cluster) -> Listing:
+    """Return all jobs. Raises HostError if no host answers."""
+    results = cluster.on_all(lambda host: cluster.ask(host, "jobs"), cluster.inventory.replicas)
+    reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
+    if not reached:
+        results_or_raise(results)
+    by_job: dict[str, dict[str, ListedJob]] = {}
+    for host, answer in reached.items():
+        for job in answer["jobs"]:
+            by_job.setdefault(job["name"], {})[host] = job
+    deleted = {name for answer in reached.values() for name in answer["deleted"]}
+    states = {
+        name: job_state(name, {host: _answer(a, by_host.get(host)) for host, a in results.items()})
+        for name, by_host in by_job.items()
+        if name not in deleted
+    }
+    now = time.time()
+    jobs = [_job(state, by_job[name], now) for name, state in states.items() if state]
+    return Listing(
+        sorted(jobs, key=lambda job: -float(job["created"])),
+        {name: a.reason for name, a in results.items() if isinstance(a, HostError)},
+        {name: list(state.origins) for name, state in states.items() if state},
+    )
+
+
+def _answer(answer: Answer | HostError, job: ListedJob | None) -> HostState:
+    """Return a host's answer about one job, in the form that `job_state` takes."""
+    return unanswered(answer) if isinstance(answer, HostError) else {"reachable": True, "job": job}
+
+
+def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
+    created = next(iter(by_host.values()))["created"]
+    words = [extent["distinct"] for job in by_host.values() if (extent := job.get("extent"))]
+    return {
+        "name": state.name,
+        "state": state.state,
+        "created": created,
+        "age": now - float(created),
+        "files": sum(job["files"] for host, job in by_host.items() if host in state.origins),
+        "bytes": sum(job["bytes"] for host, job in by_host.items() if host in state.origins),
+        "words": max(words, default=None),
+        "memory": {host: job["memory"] for host, job in by_host.items()},
+        "without": [host for host in state.origins if host not in by_host],
+    }
+
+
+def choose(listing: Listing, older_than: float | None, all_but: int | None) -> list[str]:
+    """Return the ended jobs over `older_than` seconds old, without the `all_but` newest jobs."""
+    jobs = listing.jobs if all_but is None else listing.jobs[all_but:]
+    old = [job for job in jobs if older_than is None or job["age"] > older_than]
+    return [job["name"] for job in old if job["state"] in ENDED]
+
+
+def require_state(listing: Listing, name: str, *, running: bool) -> None:
+    """Refuse to delete a job that runs, or to cancel one that does not. Raises JobError."""
+    state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
+    if not running and state not in ENDED:
+        raise JobError(
+            f"job {name} has not ended ({state}); fab cancel-job --job {name} ends and deletes it"
+        )
+    if running and state in ENDED:
+        raise JobError(f"job {name} has ended ({state}); fab delete-job --job {name} deletes it")
+
+
+def delete(cluster: Cluster, listing: Listing, names: list[str]) -> dict[str, str]:
+    """Delete these jobs on all hosts. Returns {host: reason} for hosts that delete them later.
+
+    Raises HostError if no host could delete them.
+    """
+    request = json.dumps({name: listing.origins[name] for name in names})
+    results = cluster.on_all(
+        lambda host: cluster.ask(host, "delete", stdin=request), cluster.inventory.replicas
+    )
+    if all(isinstance(answer, HostError) for answer in results.values()):
+        results_or_raise(results)
+    later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
+    return {name: reason for name, reason in later.items() if reason}

@@ -1,0 +1,96 @@
+"""The names of jobs: automatic names, names of deleted jobs, and similar names.
+
+A name is not used twice, because a late write of the deleted job could count in the new one
+(docs/design.md). A job that is started under a deleted job's name is stored under that name with a
+number, and is found by both.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import secrets
+import string
+import time
+from dataclasses import dataclass
+from itertools import count
+
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.connect.hosts import results_or_raise
+from provision.reporting.exit_codes import CommandError
+
+#: Maximum number of names in a message.
+SHOWN = 5
+#: Characters of the random part of an automatic name.
+LETTERS = string.ascii_lowercase + string.digits
+
+
+class JobError(CommandError):
+    """The job cannot be started or found as asked; the message says why and what to do."""
+
+    kind = "job"
+
+
+@dataclass(frozen=True)
+class Names:
+    """The names of the jobs, oldest first, and of deleted jobs, from all hosts that answer."""
+
+    jobs: list[str]
+    deleted: set[str]
+    unreachable: tuple[str, ...] = ()
+    """Hosts that did not answer, and may have other jobs."""
+
+
+def ask(cluster: Cluster) -> Names:
+    """Return the names of all jobs. Raises HostError if no host answers."""
+    results = cluster.on_all(lambda host: cluster.ask(host, "names"), cluster.inventory.origins)
+    reached = [answer for answer in results.values() if not isinstance(answer, HostError)]
+    if not reached:
+        results_or_raise(results)
+    deleted = {name for answer in reached for name in answer["deleted"]}
+    jobs = dict.fromkeys(name for answer in reached for name in answer["jobs"])
+    silent = tuple(name for name, answer in results.items() if isinstance(answer, HostError))
+    return Names([name for name in jobs if name not in deleted], deleted, silent)
+
+
+def automatic(kind: str = "job") -> str:
+    """Return a unique name, made of the time and random characters."""
+    suffix = "".join(secrets.choice(LETTERS) for _ in range(5))
+    return f"{time.strftime(f'{kind}-%Y%m%d-%H%M%S')}-{suffix}"
+
+
+def available_name(name: str, names: Names) -> str:
+    """Return the name for storing a new job: `name`, with a number if a deleted job had it."""
+    if name not in names.deleted:
+        return name
+    numbered = (f"{name}.{number}" for number in count(2))
+    return next(n for n in numbered if n not in names.deleted and n not in names.jobs)
+
+
+def successor(name: str, names: Names) -> str | None:
+    """Return the last job that was started under a deleted job's name; None if there is none."""
+    if name not in names.deleted:
+        return None
+    return next((job for job in reversed(names.jobs) if job != name and is_named(job, name)), None)
+
+
+def is_named(job: str, name: str) -> bool:
+    """Return True if a job is stored under this name, or may have been started under it."""
+    return re.fullmatch(rf"{re.escape(name)}(\.[0-9]+)?", job) is not None
+
+
+def not_found_message(name: str, names: Names) -> str:
+    """Return the error message for an unknown job, with similar names."""
+    start = "start one: fab start-job --input '/path/*.txt'"
+    where = "on this cluster"
+    if names.unreachable:
+        where = f"on the hosts that answer, all but {', '.join(names.unreachable)}"
+    if not name:
+        return f"no job {where} yet; {start}"
+    text = f"no job {name!r} {where}{' (it was deleted)' * (name in names.deleted)}"
+    similar = difflib.get_close_matches(name, names.jobs, SHOWN)
+    similar += [job for job in reversed(names.jobs) if name in job and job not in similar]
+    if similar:
+        return f"{text}; did you mean {' or '.join(similar[:SHOWN])}?"
+    latest = ", ".join(names.jobs[: -SHOWN - 1 : -1])
+    return f"{text}; " + (f"the latest are {latest}" if latest else start)

@@ -1,0 +1,340 @@
+"""The state of a job and what it waits for, worked out here for all commands.
+
+The state follows from each host's answer about its replica and its driver (`python -m wc state`).
+A job is only as far as its slowest part. Splits of retracted files are not part of the job: no
+number here includes them, whether or not they had been applied.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypedDict
+
+from faultline.wc_client import drift
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.inventory.model import Host
+from provision.reporting.formats import plural
+from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
+
+#: In the order in which a job passes them; it ends in one of the last two.
+STATES = ("enqueueing", "counting", "converging", "publishing", "complete", "incomplete")
+ENDED = STATES[-2:]
+STREAM_END = "the end of the stream (now: fab end-stream)"
+
+
+class StateFigures(TypedDict):
+    """The state of a job, for programs: the fields of JobState."""
+
+    state: str
+    complete: bool
+    ended: bool
+    waits_for: list[str]
+    unreachable: dict[str, str]
+    headline: str
+    needs_repair: bool
+
+
+@dataclass(frozen=True)
+class JobState:
+    """A job over all replicas.
+
+    ``total`` and ``applied`` are numbers of splits; total is None until it is known. ``origins``:
+    {name: {"total", "applied", "dead"}}, from the replica that has most of the origin. ``dead``:
+    {dot: error}. ``silent``: {host: the reason why it, or its Redis, does not answer}.
+    """
+
+    name: str
+    state: str
+    waits_for: tuple[str, ...]
+    """Pending steps, each as "somebody to do something"; none once the job has ended."""
+    origins: dict[str, dict[str, Any]]
+    dead: dict[str, Any]
+    silent: dict[str, str]
+    missing: dict[str, int] = field(default_factory=dict)
+    """The number of splits that each replica lacks and another has."""
+    manual_repair: bool = False
+    needs_repair: bool = False
+    """True if the job cannot end until somebody types read-repair, its first pending step."""
+    stream: StreamFacts | None = None
+
+    @property
+    def is_sending(self) -> bool:
+        return STREAM_END in self.waits_for
+
+    @property
+    def headline(self) -> str:
+        """The state in a few words, for people."""
+        if not (self.stream and self.is_sending):
+            return self.state
+        length = f" of {self.stream['seconds']:g}" if self.stream["seconds"] else ""
+        return f"streaming for {self.stream['passed']:.0f}{length} s"
+
+    @property
+    def ended(self) -> bool:
+        return self.state in ENDED
+
+    @property
+    def complete(self) -> bool:
+        return self.state == "complete"
+
+    @property
+    def waiting(self) -> str:
+        """`, waits for ...`, to append to the state in a sentence; "" once the job has ended."""
+        return f", waits for {'; '.join(self.waits_for)}" if self.waits_for else ""
+
+    def figures(self) -> StateFigures:
+        return {
+            "state": self.state,
+            "complete": self.complete,
+            "ended": self.ended,
+            "waits_for": list(self.waits_for),
+            "unreachable": self.silent,
+            "headline": self.headline,
+            "needs_repair": self.needs_repair,
+        }
+
+    @property
+    def total(self) -> int | None:
+        totals = [origin["total"] for origin in self.origins.values()]
+        return None if None in totals else sum(totals)
+
+    @property
+    def applied(self) -> int:
+        return sum(origin["applied"] for origin in self.origins.values())
+
+
+def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
+    """Ask each replica's host, or each of `hosts`, about its replica and the job."""
+    selected = list(cluster.inventory.replicas if hosts is None else hosts)
+    answers = _ask(cluster, name, selected)
+    state = job_state(name or latest(answers.values()), answers)
+    if state and state.needs_repair:  # unless that was only a commit under way
+        answering = [host for host in selected if answers[host.name]["job"]]
+        for host, answer in _ask(cluster, name, answering).items():
+            earlier, answers[host] = answers[host]["job"], answer
+            if answer["job"] and earlier and answer["job"]["name"] == earlier["name"]:
+                answer["job"]["earlier_dots"] = earlier.get("dots", {})
+    return answers
+
+
+def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
+    results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
+    return {
+        host: unanswered(answer) if isinstance(answer, HostError) else answer
+        for host, answer in results.items()
+    }
+
+
+def latest(answers: Iterable[HostState]) -> str:
+    """Return the name of the newest job in answers of `ask`; "" if there is none."""
+    jobs = [answer["job"] for answer in answers if answer["job"]]
+    newest = max(jobs, key=lambda job: float(job["created"]), default=None)
+    return str(newest["name"]) if newest else ""
+
+
+def unanswered(error: HostError) -> HostState:
+    """Return the answer that stands for a host that gave none."""
+    return {"reachable": False, "error": error.reason, "job": None}
+
+
+def facts_of(name: str, answers: Mapping[str, HostState]) -> dict[str, JobFacts]:
+    """Return the facts of a job, by the hosts whose replica has it."""
+    jobs = {host: answer["job"] for host, answer in answers.items()}
+    return {host: job for host, job in jobs.items() if job and job["name"] == name}
+
+
+def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
+    """Return the state of a job, from the answers of `ask`; None if no replica has the job."""
+    if not (jobs := facts_of(name, answers)):
+        return None
+    origins = next(iter(jobs.values()))["origins"]
+    silent = {
+        host: answer.get("error") or "no reason given"
+        for host, answer in answers.items()
+        if not answer["reachable"]
+    }
+    best = {o: max((job["origins"][o] for job in jobs.values()), key=_progress) for o in origins}
+    unaware = [host for host in origins if host in answers and host not in jobs.keys() | silent]
+    dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
+    shed = any((job.get("outcome") or {}).get("shed") for job in jobs.values())
+    state, reasons = "incomplete" if dead or shed else "complete", []
+    streams = [stream for job in jobs.values() if (stream := job.get("stream"))]
+    stream = min(streams, key=lambda one: bool(one["stopped"]), default=None)
+    unsent, is_revised = _not_enqueued(best), any(o.get("revision") for o in best.values())
+    if unsent and stream and not stream["stopped"] and not is_revised:
+        unsent = [STREAM_END]
+    for phase, pending in (
+        ("enqueueing", unsent),
+        ("counting", _not_counted(best)),
+        ("converging", _not_equal(jobs, best, unaware)),
+        ("publishing", _not_ended(jobs)),
+    ):
+        if pending:
+            state = phase
+            reasons = [
+                *pending,
+                *(f"{host} to answer ({reason})" for host, reason in silent.items()),
+            ]
+            reasons += _refusals(answers, jobs, silent)
+            break
+    missing = drift.missing(jobs)
+    is_manual = any(job.get("manual_repair") for job in jobs.values())
+    by_hand = _manual_steps(jobs, missing, silent, state) if is_manual and reasons else []
+    return JobState(
+        name,
+        state,
+        (*by_hand, *reasons),
+        {o: _live(best[o]) | {"dead": best[o]["dead"]} for o in origins},
+        dead,
+        silent,
+        missing,
+        is_manual,
+        bool(by_hand),
+        stream,
+    )
+
+
+def _manual_steps(
+    jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
+) -> list[str]:
+    """Return what only a typed read repair will do."""
+    if text := drift.missing_text(missing):
+        return [f"fab read-repair: {text}"]
+    if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
+        return ["fab read-repair: the replicas differ"]
+    gone = ", ".join(silent)
+    if gone and state in STATES[:2] and any(job.get("shared") for job in jobs.values()):
+        return [f"{gone} to return, or fab read-repair to have its splits adopted"]
+    return []
+
+
+def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    """Merge the hosts' reasons to wait, {replica, origin or process: reason}, each once.
+
+    If a replica fails for other hosts but not for its own, as behind a partition, the reason names
+    these hosts. A replica is left out if its origin is waited for as well.
+    """
+    merged = {}
+    for subject in dict.fromkeys(subject for troubles in by_host.values() for subject in troubles):
+        hosts = [host for host, troubles in by_host.items() if subject in troubles]
+        kind, _, name = subject.partition(" ")
+        reason = by_host[name if name in hosts else hosts[0]][subject]
+        is_local = name in hosts or kind not in ("replica", "origin")
+        merged[subject] = reason if is_local else f"{reason}, as seen from {', '.join(hosts)}"
+    return {
+        subject: reason
+        for subject, reason in merged.items()
+        if subject.replace("replica ", "origin ") not in merged.keys() - {subject}
+    }
+
+
+def _refusals(
+    answers: Mapping[str, HostState], jobs: dict[str, JobFacts], silent: dict[str, str]
+) -> list[str]:
+    """Return why replicas refuse writes, and why drivers and workers wait, each as a pending step.
+
+    Hosts of earlier versions report neither.
+    """
+    refusing = {
+        host: answer["refuses"] for host, answer in answers.items() if answer.get("refuses")
+    }
+    reported = {f"replica {host}" for host in silent.keys() | refusing.keys()}
+    troubles = merge_wait_reasons({host: job.get("troubles", {}) for host, job in jobs.items()})
+    return [
+        *(f"{host} to take writes ({why})" for host, why in refusing.items()),
+        *(f"{name} to go on ({why})" for name, why in troubles.items() if name not in reported),
+    ]
+
+
+def _progress(origin: OriginFacts) -> tuple[int, int, int]:
+    """Return a sort key by which a later revision wins, then a larger number of settled splits."""
+    return origin.get("revision", 0), -1 if origin["total"] is None else 0, _settled(origin)
+
+
+def _settled(origin: OriginFacts) -> int:
+    return int(origin["applied"] + origin["dead"] + origin.get("retracted_unapplied", 0))
+
+
+def _live(origin: OriginFacts) -> dict[str, Any]:
+    """Return an origin's numbers of splits, without retracted ones.
+
+    A host of an earlier version does not report how many of these were never applied.
+    """
+    retracted, total = origin.get("retracted", 0), origin["total"]
+    return {
+        "total": None if total is None else total - origin.get("retracted_total", retracted),
+        "applied": max(0, origin["applied"] - retracted + origin.get("retracted_unapplied", 0)),
+    }
+
+
+def _not_enqueued(best: dict[str, OriginFacts]) -> list[str]:
+    newest = max(origin.get("revision", 0) for origin in best.values())
+    return [
+        f"{name} to enqueue all its splits"
+        if origin["total"] is None
+        else f"{name} to begin with the last change of the job's files"
+        for name, origin in best.items()
+        if origin["total"] is None or origin.get("revision", newest) < newest
+    ]
+
+
+def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
+    return [
+        f"{plural(origin['total'] - _settled(origin), 'split')} of {name} to be counted"
+        for name, origin in best.items()
+        if origin["total"] is not None and origin["total"] > _settled(origin)
+    ]
+
+
+def _not_equal(
+    jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
+) -> list[str]:
+    """Return what each replica lacks that others have, each as a pending step."""
+    reasons = [f"{host} to hear of the job" for host in unaware]
+    left_out = {h for job in jobs.values() for h in (job.get("outcome") or {}).get("away", ())}
+    for host, job in jobs.items():
+        lacks = [
+            text
+            for name, origin in job["origins"].items()
+            for text in _lacks(name, origin, best[name])
+        ]
+        if lacks:
+            without = "; the others ended the job without it" if host in left_out else ""
+            reasons.append(f"{host} to get {', '.join(lacks)}{without}")
+    if not reasons and len({job["digest"] for job in jobs.values()}) > 1:
+        disputed = [name for name in best if len({_digest(job, name) for job in jobs.values()}) > 1]
+        subject = (
+            f"the counts of {', '.join(disputed)}'s splits"
+            if disputed
+            else "which splits they have"
+        )
+        reasons.append(f"{', '.join(jobs)} to agree on {subject} (fab read-repair says what to do)")
+    return reasons
+
+
+def _digest(job: JobFacts, origin: str) -> str | None:
+    """Return an origin's digest; None from a host of an earlier version."""
+    return job["origins"][origin].get("digest")
+
+
+def _lacks(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
+    """Describe what a replica lacks of one origin."""
+    splits = _settled(best) - _settled(origin)
+    retractions = max(best.get("retracted_total", 0), best.get("retracted", 0)) - origin.get(
+        "retracted", 0
+    )
+    lacks = [plural(splits, "split")] if splits > 0 else []
+    if retractions > 0:
+        lacks.append(plural(retractions, "retraction"))
+    if origin["total"] != best["total"]:
+        lacks.append("the number of splits")
+    return [f"{part} of {name}" for part in lacks]
+
+
+def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:
+    return [
+        f"the driver of {host} to end the job" if job["published"] else f"{host} to publish"
+        for host, job in jobs.items()
+        if not job["published"] or (host in job["origins"] and not job.get("outcome"))
+    ]

@@ -1,0 +1,105 @@
+"""Find the highest rate that a cluster keeps up with: `fab stream --rate max`.
+
+Each trial is a short stream at a constant rate, on an open schedule. The cluster keeps up if
+injection was never held back, and if at the end of the schedule no more files were in flight than
+are due in LAG_SECONDS. The rate is doubled until one is too high; then the gap is halved until it
+is small. The answer is the highest rate that the cluster kept up with.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TypedDict
+
+from msgspec import structs
+
+from faultline.jobs.planning.specifying import Request
+from faultline.jobs.progress.job_progress import follow
+from faultline.jobs.state import job_list
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.stream import summary
+from faultline.jobs.stream.options import rescheduled
+from faultline.jobs.stream.starting import start
+from faultline.jobs.stream.view import in_ms
+from faultline.runs import recorded
+from faultline.runs.seconds import Row
+from faultline.wc_client.hosts import Cluster
+from provision.reporting.formats import plural
+from provision.reporting.result import Listener
+
+#: Seconds of a trial; the first rate, files per second; the ratio of the gap's ends at which the
+#: search stops.
+TRIAL_SECONDS, FIRST_RATE, PRECISION = 5.0, 500.0, 1.1
+#: Maximum in flight when all files are sent, in seconds of the rate.
+LAG_SECONDS = 0.25
+
+
+class Trial(TypedDict):
+    rate: float
+    kept_up: bool
+    why: str
+    p99_ms: float | None
+
+
+def find(
+    cluster: Cluster, request: Request, listener: Listener
+) -> tuple[float, float, list[Trial]]:
+    """Return what `search` does, and all trials."""
+    trials: list[Trial] = []
+
+    def keeps_up(rate: float) -> bool:
+        trials.append(trial := _try(cluster, request, rate))
+        latency = in_ms(trial["p99_ms"])
+        how = f"kept up, p99 {latency}" if trial["kept_up"] else f"too much: {trial['why']}"
+        listener.say(f"{rate:,.0f} files/s: {how}")
+        return trial["kept_up"]
+
+    return *search(keeps_up), trials
+
+
+def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
+    """Return the highest rate that was kept up with, 0 if none was, and the lowest that was not."""
+    kept_up, too_much, rate = 0.0, 0.0, FIRST_RATE
+    while not too_much or too_much > max(1.0, kept_up) * PRECISION:
+        if keeps_up(rate):
+            kept_up = rate
+        else:
+            too_much = rate
+        rate = (kept_up + too_much) / 2 if too_much else 2 * rate
+    return kept_up, too_much
+
+
+def _try(cluster: Cluster, request: Request, rate: float) -> Trial:
+    assert request.stream  # noqa: S101 - narrows the type
+    stream = structs.replace(request.stream, policy="block")
+    stream = rescheduled(stream, rate=rate, seconds=TRIAL_SECONDS, loop=True)
+    spec = start(cluster, replace(request, name="", stream=stream))
+    progress = follow(cluster, spec, lambda _: None)
+    run_data = recorded.ask(cluster, spec.name, spec.created)
+    job_list.delete(cluster, job_list.ask(cluster), [spec.name])
+    errors = [why["error"] for end in progress.outcomes.values() for why in end["dead"].values()]
+    if errors:
+        splits = plural(len(errors), "split")
+        raise JobError(f"--rate max: {splits} cannot be counted, such as {errors[0]}")
+    figures = summary.figures(spec, progress, run_data)
+    end = (spec.stream or stream).schedule.begins + TRIAL_SECONDS
+    lag = sum(_in_flight(rows, end) for rows in run_data.rows.values())
+    reason = ""
+    if figures["unmeasured"]:
+        reason = f"{', '.join(figures['unmeasured'])} did not answer"
+    elif figures["waited"]:
+        reason = f"injection was held back for {figures['waited']:.1f} s"
+    elif lag > LAG_SECONDS * rate:
+        reason = f"{lag:,} files were in flight at the end"
+    return {
+        "rate": rate,
+        "kept_up": not reason,
+        "why": reason,
+        "p99_ms": figures["latency"]["p99_ms"],
+    }
+
+
+def _in_flight(rows: list[Row], at: float) -> int:
+    """Return the number of files in flight in the first measurement after `at`."""
+    return next((int(row["in_flight"]) for row in rows[1:] if row["at"] >= at), 0)

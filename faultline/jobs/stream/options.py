@@ -1,0 +1,119 @@
+"""The options of `fab stream`: when inputs are due, and what happens if there are too many."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import secrets
+
+from msgspec.structs import replace
+
+from faultline.jobs.planning.specifying import Request
+from provision.inventory.model import Inventory
+from provision.inventory.units import Given, Typed, count, duration, number, one_of
+from provision.reporting.exit_codes import UsageError
+from wc.core.files.user_paths import FILE, absolute
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.stream import POLICIES, Stream
+
+#: Inputs per second.
+RATE = number(0.001, 1_000_000)
+#: Seconds. The maximum ends a forgotten stream.
+DURATION = duration(0.1, 7 * 86400)
+#: Default duration in seconds of a stream that repeats its files.
+LOOP_SECONDS = 600.0
+WINDOW = duration(0.1)
+POLICY = one_of(*POLICIES)
+#: Inputs in flight, over all hosts.
+IN_FLIGHT = count(1)
+DEFAULT_IN_FLIGHT, DEFAULT_BYTES = 5000, 256 << 20
+#: Maximum inputs of a stream: hosts keep some bytes of each.
+MOST_INPUTS = 20_000_000
+
+
+def stream_options(
+    *,
+    rate: Given = None,
+    ramp: Typed = None,
+    duration: Given = None,
+    poisson: bool = False,
+    seed: Given = None,
+    batch: Given = None,
+    loop: bool = False,
+    policy: Typed = None,
+    in_flight: Given = None,
+    window: Given = None,
+    watch: str | os.PathLike[str] | None = None,
+) -> Stream:
+    """Return the checked options, without a start time. Raises UsageError."""
+    if watch:
+        if (rate, ramp, batch) != (None, None, None) or loop or poisson:
+            raise UsageError(
+                "--watch: files are sent when they come, so leave out --rate, --ramp, --loop, "
+                "--poisson and --batch"
+            )
+        if policy == "shed":
+            raise UsageError("--policy shed: not with --watch, whose files all count")
+        if "://" in (watch := os.fspath(watch).removeprefix(FILE)):
+            raise UsageError(f"--watch {watch}: allowed is a folder of the hosts, not a store")
+        rate = "1"  # not used
+    if (rate is None) == (ramp is None):
+        raise UsageError(
+            "say how many files a second, by one of --rate 20, --rate max and --ramp 20:200:60 "
+            "(from 20 to 200 within 60 s)"
+        )
+    first = last = seconds = 0.0
+    if ramp is not None:
+        parts = ramp.split(":")
+        if len(parts) != 3:
+            raise UsageError(f"--ramp {ramp!r}: allowed is FROM:TO:SECONDS, such as 20:200:60")
+        first, last = (RATE.option("--ramp", part) for part in parts[:2])
+        seconds = DURATION.option("--ramp", parts[2])
+    else:
+        first = RATE.or_word("max", 1.0).option("--rate", rate)
+    if seed is not None and not poisson:
+        raise UsageError("--seed: it is for --poisson, else nothing is left to chance")
+    length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
+    if max(first, last) * length > MOST_INPUTS:
+        raise UsageError(
+            f"{max(first, last) * length:,.0f} files at most: a stream may have {MOST_INPUTS:,}; "
+            "choose a lower rate, or a shorter --duration"
+        )
+    schedule = Schedule(
+        begins=0.0,
+        seconds=length,
+        rate=first,
+        ramp_rate=last,
+        ramp_seconds=seconds,
+        batch=count(1, 10_000).optional("--batch", batch, 1),
+        poisson=poisson,
+        seed=count().optional("--seed", seed, secrets.randbelow(10**6)) if poisson else 0,
+        loop=loop,
+    )
+    return Stream(
+        schedule,
+        policy=POLICY.optional("--policy", policy, "block"),
+        most_inputs=IN_FLIGHT.optional("--in-flight", in_flight, DEFAULT_IN_FLIGHT),
+        most_bytes=DEFAULT_BYTES,
+        window=WINDOW.optional("--window", window, 0.0),
+        watch=absolute(os.fspath(watch)) if watch else "",
+    )
+
+
+def rescheduled(stream: Stream, **changes: float) -> Stream:
+    """Return a stream with other fields in its schedule."""
+    return replace(stream, schedule=replace(stream.schedule, **changes))
+
+
+def as_stream(inventory: Inventory, request: Request, stream: Stream) -> Request:
+    """Return the request for a stream with these options. Raises UsageError."""
+    workers = inventory.workers
+    if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
+        raise UsageError(
+            f"--policy scale: {inventory.path} allows no more workers than run always; set "
+            f"[workers] max_per_host above {workers.per_host}, and run fab provision"
+        )
+    if request.tokenizer != "tweets-csv":
+        return dataclasses.replace(request, stream=stream)
+    tweets = stream.schedule.batch  # the unit is a batch of tweets
+    return dataclasses.replace(request, stream=rescheduled(stream, batch=1), records=tweets)

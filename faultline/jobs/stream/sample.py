@@ -1,0 +1,64 @@
+"""The sample job: a stream that repeats a sample text (wc/inputs/sample.py), with manual repair."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from faultline.jobs.planning.specifying import Request
+from faultline.jobs.state import finding, job_names
+from faultline.jobs.state.job_state import ask, job_state
+from faultline.jobs.stream import starting
+from faultline.jobs.stream.options import DEFAULT_BYTES
+from faultline.wc_client.hosts import Cluster
+from provision.connect.factory import abilities
+from provision.connect.hosts import results_or_raise
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
+
+#: Files a second, which take about a fifth of a core, and the length in seconds.
+RATE, SECONDS = 8, 150
+NAME = re.compile(r"sample-(\d+)")
+
+
+def running(cluster: Cluster) -> str:
+    """Return the name of the latest sample if it has not ended, else "". Raises HostError."""
+    for name in reversed([name for name in job_names.ask(cluster).jobs if NAME.fullmatch(name)]):
+        if "/.sample/" in finding.require(cluster, name).input:  # else a user chose the name
+            state = job_state(name, ask(cluster, name))
+            return "" if state and state.ended else name
+    return ""
+
+
+def start(cluster: Cluster, request: Request) -> JobSpec:
+    """Start a sample with these options. Returns its specification. Raises JobError, HostError."""
+    origins = cluster.inventory.origins
+    # The text is in a host's own folder, which other machines do not see.
+    shared = request.shared and abilities(cluster.inventory).is_local
+    writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
+    written = cluster.on_all(lambda h: cluster.ask(h, "sample", "--files", str(files)), writers)
+    names = job_names.ask(cluster)
+    used = [int(found[1]) for n in (*names.jobs, *names.deleted) if (found := NAME.fullmatch(n))]
+    schedule = Schedule(begins=0.0, seconds=float(SECONDS), rate=float(RATE), loop=True)
+    request = replace(
+        request,
+        input="\n".join(answer["input"] for answer in results_or_raise(written).values()),
+        name=f"sample-{max(used, default=0) + 1}",
+        shared=shared,
+        stream=Stream(schedule, most_bytes=DEFAULT_BYTES),
+        repair=request.repair or ("manual" if len(origins) > 1 else None),
+    )
+    return starting.start(cluster, request)
+
+
+def lines(spec: JobSpec) -> list[str]:
+    """Say what has begun, and what to type next."""
+    manual = ["its repair is manual: replicas that drift apart wait for fab read-repair"]
+    return [
+        f"job {spec.name}: started, for {SECONDS} s",
+        f"it counts a sample text, Python's language reference, at {RATE} files a second",
+        *(manual if spec.manual_repair else []),
+        "your own files: fab start-job --input '/path/*.txt', or [job] input",
+        "next: fab slow-worker --cpu 50; to follow the job: fab start-job",
+    ]

@@ -1,0 +1,71 @@
+"""Start a stream: plan, prepare and activate, like another job (jobs/planning/submission.py).
+
+Hosts take turns in sending files. A host without files leaves its turns out, so the others have to
+take theirs sooner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sized
+from dataclasses import replace
+
+from faultline.jobs.planning import submission
+from faultline.jobs.planning.specifying import Request, require_good_name, specify
+from faultline.jobs.state import finding, job_names
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.stream.options import rescheduled
+from faultline.wc_client.hosts import Cluster
+from provision.connect.hosts import results_or_raise
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
+
+
+def start(
+    cluster: Cluster, request: Request, report: Callable[[str], None] = lambda _: None
+) -> JobSpec:
+    """Start a stream. Returns its specification. Raises JobError, HostError.
+
+    ``report`` is called with a description of each step that takes long.
+    """
+    stream = request.stream
+    assert stream  # noqa: S101 - narrows the type
+    names = None
+    if request.name:
+        _require_free(cluster, request.name)
+        names = job_names.ask(cluster)
+        request = replace(request, name=job_names.available_name(request.name, names))
+    if stream.watch:
+        _require_watchable(cluster, stream.watch)
+    shares = submission.files_by_origin(cluster, request, report)
+    request = replace(request, stream=at_full_rate(stream, shares))
+    spec = specify(cluster.inventory, request, shares)
+    job = submission.submission(spec, shares)
+    submission.prepare_silent(cluster, job, names)
+    results_or_raise(submission.prepare(cluster, job, spec.origins))
+    results_or_raise(submission.activate(cluster, spec))
+    return spec
+
+
+def _require_free(cluster: Cluster, name: str) -> None:
+    """Raise JobError if a job has this name."""
+    require_good_name(name)
+    if existing := finding.find(cluster, name):
+        raise JobError(
+            f"job {existing.name!r} exists; choose another --name, or delete that job: "
+            f"fab delete-job --job {existing.name}"
+        )
+
+
+def _require_watchable(cluster: Cluster, folder: str) -> None:
+    """Raise HostError unless the host that will watch the folder can do so: the first by name."""
+    watcher = min(cluster.inventory.origins, key=lambda host: host.name)
+    cluster.ask(watcher, "check-folder", "--folder", folder)
+
+
+def at_full_rate(stream: Stream, shares: Mapping[str, Sized]) -> Stream:
+    """Return a stream's options with the rate at which the hosts that have files send as many as
+    all hosts would."""
+    senders = sum(len(share) > 0 for share in shares.values())
+    factor = len(shares) / senders if senders else 1.0
+    rate, ramp_rate = stream.schedule.rate, stream.schedule.ramp_rate
+    return rescheduled(stream, rate=factor * rate, ramp_rate=factor * ramp_rate)

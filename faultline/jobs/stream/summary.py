@@ -1,0 +1,135 @@
+"""Summarise a stream, in figures and in words."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, TypedDict
+
+from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.progress.job_results import dead_lines, events, losses, uncounted_lines
+from faultline.jobs.stream.view import in_ms
+from faultline.runs import recovery
+from faultline.runs.recorded import RunData
+from faultline.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
+from faultline.wc_client import drift
+from provision.reporting.formats import format_duration, plural
+from wc.jobs.spec import JobSpec
+
+
+class StreamFigures(TypedDict, total=False):
+    """The figures of a stream.
+
+    ``complete``: false if files were given up or dropped. ``files``: the number committed;
+    ``shed``: dropped; ``unsent``: due after the stream's end. ``seconds``: from the first to the
+    last commit. ``rate``: files per second, over the time in which files were due. ``waited``: the
+    longest time for which a host held injection back, in seconds. ``latency``: percentiles of the
+    whole, and the 99th of each part, in ms. ``recoveries``: from faults (runs/recovery.py).
+    All figures lack the hosts in ``unmeasured``; ``missing`` has the reasons of the silent ones.
+    """
+
+    complete: bool
+    files: int
+    shed: int
+    unsent: int
+    unmeasured: list[str]
+    seconds: float
+    rate: float
+    waited: float
+    latency: dict[str, float | None]
+    stats: dict[str, int]
+    losses: dict[str, int]
+    recoveries: list[dict[str, Any]]
+    missing: dict[str, str]
+
+
+def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigures:
+    rows = recorded.rows
+    last = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
+    all_rows = [row for host_rows in rows.values() for row in host_rows]
+    active = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "committed")]
+    total = merged(row.get("latency", {}).get("total", {}) for row in all_rows)
+    files = sum(row["committed"] for row in last)
+    took = max(active) - min(active) if active else 0.0
+    due, shed = seconds_due(spec, rows), sum(row["shed"] for row in last)
+    outcomes = progress.outcomes.values()
+    return {
+        "complete": not shed and progress.complete,
+        "files": files,
+        "shed": shed,
+        "unsent": sum(outcome.get("unsent", 0) for outcome in outcomes),
+        "unmeasured": sorted(recorded.missing.keys() | set(progress.away)),
+        "seconds": took,
+        "rate": files / due if due else 0.0,
+        "waited": max((row["waited"] for row in last), default=0.0),
+        "latency": {
+            **{f"{name}_ms": percentile(total, share) for name, share in PERCENTILES.items()},
+            **{
+                f"{part}_p99_ms": percentile(
+                    merged(row.get("latency", {}).get(part, {}) for row in all_rows), 99.0
+                )
+                for part in PARTS
+            },
+        },
+        "stats": {
+            key: sum(outcome["stats"].get(key, 0) for outcome in progress.outcomes.values())
+            for key in ("takeovers", "speculations", "duplicates", "failures")
+        },
+        "losses": losses(progress.outcomes.values()),
+        "recoveries": recovery.recoveries(
+            seconds(rows), recorded.events(recorded.end), recorded.start
+        ),
+        "missing": dict(recorded.missing),
+    }
+
+
+def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
+    """Return the length of the time in which files were due.
+
+    Hosts record once a second, so its end is taken from the schedule where that says it.
+    """
+    assert spec.stream  # noqa: S101 - narrows the type
+    stream, schedule = spec.stream, spec.stream.schedule
+    ends = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "due")]
+    lengths = [max(ends, default=schedule.begins) - schedule.begins]
+    if schedule.seconds:
+        lengths.append(schedule.seconds)
+    if not (stream.watch or schedule.ramp_seconds or schedule.poisson):
+        due = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
+        senders = sum(number > 0 for number in due)  # each has an equal part of the rate
+        lengths.append(sum(due) * len(spec.origins) / (max(1, senders) * schedule.rate))
+    return max(0.0, min(lengths))
+
+
+def _active(rows: Sequence[Row], counter: str) -> Iterable[Row]:
+    """Yield the rows between which a counter grew."""
+    for before, row in pairwise(rows):
+        if row[counter] > before.get(counter, 0):
+            yield before
+            yield row
+
+
+def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
+    """Summarise how a stream ended, in a few lines."""
+    latency = result["latency"]
+    state = "ended early" if result["unsent"] else "complete"
+    state = state if result["complete"] else "incomplete"
+    files, took = plural(result["files"], "file"), format_duration(result["seconds"])
+    rate = f"{result['rate']:,.{0 if result['rate'] >= 10 else 1}f}/s"
+    rows = [
+        f"stream {name}: {state}, {files} at {rate}, counted in {took}",
+        "latency " + ", ".join(f"{p} {in_ms(latency[f'{p}_ms'])}" for p in PERCENTILES),
+        "p99 of " + ", ".join(f"{part} {in_ms(latency[f'{part}_p99_ms'])}" for part in PARTS),
+    ]
+    rows += [f"without the figures of {host} ({why})" for host, why in result["missing"].items()]
+    if result["waited"] >= 0.1:
+        held = format_duration(result["waited"])
+        rows.append(f"injection was held back for {held}: too much in flight, or a Redis away")
+    rows += uncounted_lines(result["shed"], result["unsent"])
+    if result["unmeasured"]:
+        hosts = ", ".join(result["unmeasured"])
+        rows.append(f"without the files that {hosts} sent: no answer with their measurements")
+    if incidents := events(result["stats"], result["losses"]):
+        rows.append(incidents)
+    rows += drift.repair_texts(drift.repairs(progress.outcomes))
+    return rows + dead_lines(progress) + [recovery.line(fault) for fault in result["recoveries"]]

@@ -1,0 +1,171 @@
+"""Show the progress of a stream: a few lines in place on a terminal, a line at times elsewhere.
+
+Each host's driver measures once a second (wc/stream/recorder.py).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TextIO
+
+from faultline.faults.remote import InForce, in_force
+from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.progress.progress_bar import repair_notice
+from faultline.runs.seconds import PERCENTILES, merged, percentile
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.reporting.formats import format_size, plural
+from wc.jobs.spec import JobSpec
+
+#: Seconds between two checks for faults in force, and between two lines.
+FAULTS_SECONDS, LINE_SECONDS = 3.0, 5.0
+#: Names of backpressure, by the minimum part of the time for which injection was held back.
+PRESSURE = ((0.5, "high"), (0.1, "low"), (0.0, "none"))
+#: Maximum number of faults on the screen.
+SHOWN_FAULTS = 3
+
+
+class StreamView:
+    """The latest figures of a stream with this specification."""
+
+    def __init__(self, spec: JobSpec) -> None:
+        assert spec.stream  # noqa: S101 - narrows the type
+        self._stream = spec.stream
+        self._name, self._notice = spec.name, ""
+        self._samples: dict[str, list[dict[str, Any]]] = {}
+        self.faults: list[InForce] = []
+
+    def update(self, progress: Progress) -> bool:
+        """Take over new samples. Returns True if there were any."""
+        has_new_samples, self._notice = False, repair_notice(progress)
+        for host, origin in progress.origins.items():
+            sample, samples = origin.get("sample"), self._samples.setdefault(host, [])
+            if sample and (not samples or samples[-1]["at"] < sample["at"]):
+                samples.append(sample)
+                del samples[:-2]
+                has_new_samples = True
+        return has_new_samples
+
+    def figures(self) -> dict[str, Any]:
+        """Return the current figures.
+
+        "in", "out" and "shed" are files per second, "lag" is in files, "oldest" in seconds.
+        Percentiles of the latency are in ms, or None. "pressure" is a part of the time, "workers" a
+        number, "memory" the bytes of the largest Redis. "waits": why a host sends nothing,
+        or "".
+        """
+        pairs = [samples for samples in self._samples.values() if len(samples) == 2]
+        latest = [samples[-1] for samples in self._samples.values() if samples]
+        total = merged(sample.get("latency", {}).get("total", {}) for sample in latest)
+
+        def rate(key: str) -> float:
+            return float(sum((b[key] - a[key]) / (b["at"] - a["at"]) for a, b in pairs))
+
+        memory = [(sample["redis"] or {}).get("memory", 0) for sample in latest]
+        return {
+            "in": rate("injected"),
+            "out": rate("committed"),
+            "shed": rate("shed"),
+            "lag": sum(sample["in_flight"] for sample in latest),
+            "oldest": max((sample.get("oldest", 0.0) for sample in latest), default=0.0),
+            **{name: percentile(total, share) for name, share in PERCENTILES.items()},
+            "pressure": min(1.0, rate("waited") / max(1, len(pairs))),
+            "workers": sum(len(sample["workers"]) for sample in latest),
+            "memory": max(memory, default=0),
+            "waits": next((f"{s['host']}: {s['trouble']}" for s in latest if s.get("trouble")), ""),
+        }
+
+    def _progress(self) -> str:
+        schedule = self._stream.schedule
+        passed = time.time() - schedule.begins
+        if passed < 0:
+            return "begins in a moment"
+        if not schedule.seconds:
+            return f"{passed:.0f} s"
+        if passed > schedule.seconds:
+            return "all is sent"
+        return f"{passed:.0f} s of {schedule.seconds:g} s"
+
+    def line(self) -> str:
+        """Return one line, without faults."""
+        now = self.figures()
+        parts = [f"{now['in']:,.0f}/s in", f"{now['out']:,.0f}/s out"]
+        if now["shed"]:
+            parts.append(f"{now['shed']:,.0f}/s shed")
+        parts.append(f"{now['lag']:,} in flight")
+        parts += [f"{name} {in_ms(now[name])}" for name in ("p50", "p99", "max")]
+        parts += [f"waits: {now['waits']}"] if now["waits"] else []
+        parts += filter(None, [self._notice])
+        return f"{self._progress()}: {', '.join(parts)}"
+
+    def lines(self) -> list[str]:
+        """Return a few lines of up to 80 characters."""
+        now = self.figures()
+        shed = f"   shed {now['shed']:,.0f}/s" if self._stream.policy == "shed" else ""
+        name = next(name for minimum, name in PRESSURE if now["pressure"] >= minimum)
+        latency = "  ".join(f"{name} {in_ms(now[name])}" for name in PERCENTILES)
+        rows = [
+            f"{self._name}: {self._progress()}",
+            f"rate      in {now['in']:,.0f}/s   out {now['out']:,.0f}/s{shed}",
+            f"lag       {plural(now['lag'], 'file')} in flight, the oldest {now['oldest']:.2f} s",
+            f"latency   {latency}",
+            f"pressure  {name}: injection is held back for {now['pressure']:.0%} of the time",
+            f"cluster   {plural(now['workers'], 'worker')}, Redis {format_size(now['memory'])}",
+        ]
+        if now["waits"]:
+            rows.append(f"waits     {now['waits']}")
+        rows += filter(None, [self._notice])
+        for fault in self.faults[:SHOWN_FAULTS]:
+            target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
+            left = f"{fault['seconds_left']:.0f} s left"
+            rows.append(f"fault     {fault['host']}{target}: {fault['text']}, {left}")
+        if more := len(self.faults[SHOWN_FAULTS:]):
+            rows.append(f"          and {more} more")
+        return rows
+
+
+def in_ms(value: float | None) -> str:
+    return "-" if value is None else f"{value:,.0f} ms" if value >= 10 else f"{value:.1f} ms"
+
+
+@contextmanager
+def reporter(cluster: Cluster, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
+    """Yield a function that shows each progress update."""
+    view, stop = StreamView(spec), threading.Event()
+    if not out.isatty():
+        printed = time.monotonic()
+
+        def print_line(progress: Progress) -> None:
+            nonlocal printed
+            if view.update(progress) and time.monotonic() - printed >= LINE_SECONDS:
+                printed = time.monotonic()
+                print(view.line(), file=out, flush=True)
+
+        yield print_line
+        return
+    from rich.console import Console  # noqa: PLC0415 - only where it is shown in place
+    from rich.live import Live  # noqa: PLC0415
+    from rich.text import Text  # noqa: PLC0415
+
+    def update_faults() -> None:
+        while not stop.wait(FAULTS_SECONDS):
+            answers = cluster.on_all(
+                lambda host: in_force(cluster.connector(host), cluster.inventory.folder(host))
+            )
+            by_host = [faults for faults in answers.values() if not isinstance(faults, HostError)]
+            view.faults = [fault for faults in by_host for fault in faults]
+
+    threading.Thread(target=update_faults, name="faults", daemon=True).start()
+    try:
+        with Live(console=Console(file=out), refresh_per_second=4) as live:
+
+            def show(progress: Progress) -> None:
+                view.update(progress)
+                text = "\n".join(view.lines())
+                live.update(Text(text, no_wrap=True, overflow="ellipsis"))
+
+            yield show
+    finally:
+        stop.set()

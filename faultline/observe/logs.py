@@ -1,0 +1,84 @@
+"""Read a program's log, or an app's output during map and reduce tasks."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from shlex import quote
+from typing import NotRequired, TypedDict
+
+from faultline.wc_client.hosts import Cluster
+from provision.connect.factory import connect
+from provision.connect.hosts import divided
+from provision.inventory.model import Host, Inventory
+from provision.logs import lines as log_lines
+from provision.reporting.result import Listener, Result, Verbatim
+
+
+class Log(TypedDict):
+    lines: list[str]
+    unreachable: NotRequired[dict[str, str]]
+
+
+def of_program(inventory: Inventory, host: Host, program: str, count: int) -> Result[Log]:
+    """Return the last lines."""
+    with connect(inventory, host) as connector:
+        lines = list(log_lines(connector, inventory, host, program, count, follow=False))
+    return Result(Log(lines=lines), map(Verbatim, lines))
+
+
+def follow(
+    inventory: Inventory, host: Host, program: str, count: int, listener: Listener
+) -> Result[Log]:
+    """Show the last lines, and then each new one until Ctrl-C."""
+    with connect(inventory, host) as connector, suppress(KeyboardInterrupt):
+        log = log_lines(connector, inventory, host, program, count, follow=True)
+        with closing(log), _interrupt_reads():
+            for line in log:
+                listener.show(Result(Log(lines=[line]), [Verbatim(line)]))
+    return Result(Log(lines=[]))
+
+
+@contextmanager
+def _interrupt_reads() -> Iterator[None]:
+    """Interrupt reads every second, so that Ctrl-C works while the log is silent.
+
+    Python sees a Ctrl-C that comes just before a read begins only when the read ends.
+    """
+    signal.signal(signal.SIGALRM, lambda *_: None)
+    signal.setitimer(signal.ITIMER_REAL, 1, 1)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+
+
+def of_tasks(
+    inventory: Inventory, hosts: Sequence[Host], job: str, count: int, listener: Listener
+) -> Result[Log]:
+    """Return the last lines of each task."""
+    from faultline.jobs.state import finding  # noqa: PLC0415 - slow
+
+    with Cluster(inventory) as cluster:
+        name = finding.require(cluster, job).name
+
+        def read(host: Host) -> str:
+            folder = quote(f"{inventory.folder(host)}/jobs/{name}")
+            show = f"for log in task-*.log; do [ ! -e $log ] || tail -v -n {count} $log; done"
+            command = f"cd {folder} 2>/dev/null && {show}"
+            user = inventory.worker_user
+            return cluster.connector(host).run(command, user=user, check=False).stdout
+
+        outputs, errors = divided(cluster.on_all(read, hosts))
+    unreachable = {host: str(error) for host, error in errors.items()}
+    for reason in unreachable.values():
+        listener.say(reason)
+    lines = [
+        line.replace("==> task-", f"==> {host}: task ").replace(".log <==", " <==")
+        for host, text in outputs.items()
+        for line in text.splitlines()
+    ]
+    none = [] if unreachable else [f"no task of job {name} has printed anything"]
+    answer = Log(lines=lines, unreachable=unreachable)
+    return Result(answer, [*map(Verbatim, lines)] or none, "; ".join(unreachable.values()))

@@ -1,0 +1,130 @@
+"""List recorded runs, remove one, or draw it."""
+
+from __future__ import annotations
+
+import time
+import webbrowser
+from collections.abc import Iterator
+from functools import partial
+from typing import Any, TypedDict
+
+from faultline.jobs.state.job_names import is_named
+from faultline.runs.folder import LATEST, LEAVES_RUNS, Run, RunError, RunFolders
+from provision.build.extras import install_command
+from provision.inventory.model import Inventory
+from provision.reporting.formats import format_age, format_duration, format_size
+from provision.reporting.result import Listener, Result
+
+
+class Runs(TypedDict, total=False):
+    runs: list[dict[str, Any]]
+    deleted: str
+
+
+class Timeline(TypedDict):
+    run: str
+    png: str
+    html: str
+
+
+def runs(inventory: Inventory) -> Result[Runs]:
+    folder = RunFolders(inventory.runs.folder)
+    with folder.as_owner():
+        rows = [_row(run) for run in folder.all()]
+    none = f"no run in {folder.path.absolute()} yet: {LEAVES_RUNS}"
+    return Result(Runs(runs=rows), _text(rows) if rows else [none])
+
+
+def remove(inventory: Inventory, name: str, listener: Listener, *, yes: bool) -> Result[Runs]:
+    folder = RunFolders(inventory.runs.folder)
+    run = folder.find(name)
+    if not yes:
+        listener.confirm("runs --delete", f"Remove {run.path}?")
+    folder.remove(run)
+    return Result(Runs(deleted=run.name), [f"removed {run.path}"])
+
+
+def _row(run: Run) -> dict[str, Any]:
+    facts = {key: run.facts[key] for key in ("name", "kind", "start", "end", "inputs")}
+    missing = run.facts.get("missing", {})  # a chaos run has none
+    seen = {"verdict": run.verdict, "missing": missing, "unseen": run.unseen}
+    return {"run": run.name, **facts, **seen, "size": run.size}
+
+
+def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
+    # Programs need no tables, and rich takes long to import.
+    from rich import box  # noqa: PLC0415
+    from rich.table import Table  # noqa: PLC0415
+
+    table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
+    table.add_column("run", overflow="fold")
+    table.add_column("kind", no_wrap=True)
+    for column in ("age", "took", "inputs", "verdict", "size"):
+        table.add_column(column, justify="right", no_wrap=True)
+    for row in rows:
+        table.add_row(
+            row["run"],
+            row["kind"],
+            format_age(time.time() - row["start"]),
+            format_duration(row["end"] - row["start"]),
+            f"{row['inputs']:,}{' + ?' if row['missing'] else ''}",
+            row["verdict"] or "-",
+            format_size(row["size"]),
+        )
+    yield table
+    for row in rows:
+        if row["missing"]:
+            yield f"{row['run']}: without the data of {', '.join(row['missing'])}"
+        if row["unseen"]:
+            yield f"{row['run']}: {'; '.join(row['unseen'])}"
+
+
+def timeline(
+    inventory: Inventory, run: str | None, job: str | None, listener: Listener, *, show: bool
+) -> Result[Timeline]:
+    """Draw a run, by default the latest one of a job or of all. ``show`` opens it in a browser."""
+    folder = RunFolders(inventory.runs.folder)
+    selected = _run_of(inventory, folder, job) if job else folder.find(run or LATEST)
+    if selected.facts["kind"] == "chaos":
+        raise RunError(_no_timeline(selected, folder))
+    try:
+        from faultline.observe.timeline import html, png, reading  # noqa: PLC0415 - check options first
+    except ModuleNotFoundError as error:
+        raise RunError(
+            f"timelines need {error.name}, which is not installed: run {install_command('control')}"
+        ) from None
+    with folder.as_owner():
+        data = reading.read(selected)
+    path = folder.write(
+        selected.name, {"timeline.png": png.draw(data), "timeline.html": html.draw(data)}
+    ).absolute()
+    picture, page = path / "timeline.png", path / "timeline.html"
+    failed = ""
+    if show and not webbrowser.open(page.as_uri()):
+        listener.warn(failed := f"there is no browser here that could open {page}")
+    answer = Timeline(run=selected.name, png=str(picture), html=str(page))
+    return Result(answer, [str(picture), str(page)], failed)
+
+
+def _no_timeline(chaos: Run, folder: RunFolders) -> str:
+    """Return the message for a chaos run, with the runs of its jobs if they are still there."""
+    text = f"{chaos.name}: a chaos run has no timeline of its own"
+    jobs = f"{chaos.facts['name']}-"
+    names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
+    others = ", ".join(names) or "one that fab runs lists"
+    return f"{text}; name another by --run: {others}"
+
+
+def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
+    """Return the latest run of a job. Record it first if nobody followed it to its end."""
+    run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
+    if run and run.facts["ended"]:
+        return run
+    from faultline.jobs.progress.recording import record_now  # noqa: PLC0415
+    from faultline.jobs.state import finding  # noqa: PLC0415
+    from faultline.wc_client.hosts import Cluster  # noqa: PLC0415 - most timelines need no host
+
+    with Cluster(inventory) as cluster:
+        spec = finding.require(cluster, job)
+        path = record_now(cluster, spec)
+    return folder.find(path.name)

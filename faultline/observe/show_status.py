@@ -1,0 +1,73 @@
+"""The status of a cluster, once or again and again."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, TextIO
+
+from faultline.observe.status.gathering import Status, gather
+from faultline.wc_client.hosts import Cluster
+from provision.inventory.model import Inventory
+from provision.reporting.result import Listener, Result
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+
+def status(
+    inventory: Inventory, job: str, listener: Listener, *, every: float | None, everything: bool
+) -> Result[Status]:
+    """Return the status. With ``every``, show it at this interval in seconds until Ctrl-C."""
+    with Cluster(inventory, may_only_run=not job) as cluster:
+        if job:
+            from faultline.jobs.state import finding  # noqa: PLC0415 - slow
+
+            job = finding.require(cluster, job).name
+        current = gather(cluster, job)
+        if every is None:
+            is_short = bool(listener.out and listener.out.isatty()) and not everything
+            return Result(current, _text(current, is_short), "; ".join(troubles(current)))
+        screen = listener if listener.is_person else Listener()
+        with suppress(KeyboardInterrupt), screen.live(partial(_screen, everything)) as draw:
+            while True:
+                draw(current)
+                listener.show(Result(current))
+                time.sleep(every)
+                current = gather(cluster, job)
+    listener.was_interrupted = True
+    return Result(current)
+
+
+def troubles(status: Status) -> list[str]:
+    """Return why hosts and replicas do not answer, and why programs are not ready."""
+    found = []
+    for name, host in status["hosts"].items():
+        if host["error"] or not (host["processes"] or host["idle"]):
+            found.append(f"{name}: {host['error'] or 'no process runs (run: fab provision)'}")
+        found += [
+            f"{name} {program}: not ready: {why}" for program, why in host["not_ready"].items()
+        ]
+    replicas = status["replicas"].items()
+    found += [f"{name}: {one['error']}" for name, one in replicas if not one["reachable"]]
+    return list(dict.fromkeys(found))
+
+
+def _text(current: Status, is_short: bool) -> Iterator[RenderableType]:
+    # Programs need no tables, and rich takes long to import.
+    from rich.console import Console  # noqa: PLC0415
+
+    from faultline.observe.status import screen, tables  # noqa: PLC0415
+
+    yield screen.render(current, Console().height) if is_short else tables.render(current)
+
+
+@contextmanager
+def _screen(everything: bool, _: TextIO) -> Iterator[Callable[[Status], None]]:
+    """Yield a function that draws a status in place of the last one."""
+    from rich.live import Live  # noqa: PLC0415 - as above
+
+    with Live(auto_refresh=False) as live:
+        yield lambda current: live.update(next(_text(current, not everything)), refresh=True)

@@ -1,0 +1,209 @@
+"""The status of the whole cluster: processes, replicas, the job, faults, reachability."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NotRequired, TypedDict
+
+from faultline.faults.network import reachability
+from faultline.jobs.progress import job_results, workers
+from faultline.jobs.state.job_state import StateFigures, facts_of, job_state, latest, unanswered
+from faultline.observe.status import snapshot
+from faultline.observe.status.error_counts import errors
+from faultline.wc_client import drift
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.host.layout import program_names
+from provision.inventory.model import Inventory
+from provision.reporting.formats import short_digest
+from wc.core.records import HostState, Snapshot, StreamFacts
+
+
+class HostStatus(TypedDict):
+    """``not_ready``: {program of the user's own: reason}. ``idle``: it should run no process."""
+
+    address: str
+    processes: list[dict[str, Any]]
+    not_ready: dict[str, str]
+    idle: bool
+    error: str
+    kernel: NotRequired[str | None]
+
+
+class ReplicaStatus(TypedDict):
+    """``applied``: splits of the job. ``missing``: those that only other replicas have."""
+
+    reachable: bool
+    applied: int
+    digest: str
+    published: bool
+    extent: dict[str, int] | None
+    redis: dict[str, Any] | None
+    error: str
+    refuses: str
+    short_digest: str
+    missing: int | None
+
+
+class JobStatus(StateFigures):
+    """The fields of JobState, and the sums of all hosts. ``repair``: auto or manual."""
+
+    name: str
+    total: int | None
+    applied: int
+    dead: dict[str, Any]
+    origins: dict[str, dict[str, Any]]
+    stats: dict[str, int]
+    losses: dict[str, int]
+    stream: StreamFacts | None
+    missing: dict[str, int]
+    repair: str
+    repairs: list[dict[str, Any]]
+
+
+class Status(TypedDict):
+    """The fields of HostState (wc/core/records.py), over all hosts.
+
+    ``servers``: those of a replica that has several, as seen from the host that reaches most of
+    their Sentinels: {"host", "role": primary, replica, away, or unknown while no primary answers,
+    "lag": bytes that it is behind, "sentinel": whether its Sentinel answers}. ``converged``: all
+    replicas answered and hold the same; ``in_step``: none misses a split of a job that counts.
+    ``faults``: those in force. ``reachability``: {from: {to: bool}}, as measured by the workers'
+    user of each host that answers.
+    """
+
+    cluster: str
+    hosts: dict[str, HostStatus]
+    job: JobStatus | None
+    workers: list[workers.Worker]
+    replicas: dict[str, ReplicaStatus]
+    servers: list[dict[str, Any]]
+    repair: dict[str, dict[str, Any]]
+    checkpoints: dict[str, list[dict[str, Any]]]
+    in_step: bool
+    converged: bool
+    unreadable: dict[str, str]
+    planning: int | None
+    errors: dict[str, Any]
+    faults: list[dict[str, Any]]
+    reachability: dict[str, dict[str, bool]]
+
+
+def gather(cluster: Cluster, job: str = "") -> Status:
+    """Return the status, with the named or latest job."""
+    inventory = cluster.inventory
+    answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))
+    return compose(inventory, answers)
+
+
+def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -> Status:
+    """Return the status from each host's snapshot."""
+    hosts: dict[str, HostStatus] = {}
+    states: dict[str, HostState] = {}
+    faults: list[dict[str, Any]] = []
+    rows: dict[str, reachability.Row] = {}
+    with_redis = {host.name for host in inventory.replicas}
+    for host in inventory.hosts:
+        answer = answers[host.name]
+        hosts[host.name] = {
+            "address": host.address,
+            "processes": [],
+            "not_ready": {},
+            "idle": not program_names(inventory, host),
+            "error": "",
+        }
+        if isinstance(answer, HostError):
+            hosts[host.name]["error"] = answer.reason
+            states[host.name] = unanswered(answer)
+        else:
+            hosts[host.name]["processes"] = answer["processes"]
+            hosts[host.name]["not_ready"] = answer["not_ready"]
+            hosts[host.name]["kernel"] = answer["state"].get("kernel")
+            states[host.name] = answer["state"]
+            faults += answer["faults"]
+            if answer["reaches"]:
+                rows[host.name] = answer["reaches"]
+    newest = latest(states.values())
+    job = _job(newest, {name: states[name] for name in states if name in with_redis})
+    missing = job["missing"] if job else {}
+    replicas = {n: _replica(states[n], newest, missing.get(n)) for n in states if n in with_redis}
+    repairing = {host.name for host in inventory.repairing}
+    digests = {replica["digest"] for replica in replicas.values()}
+    return {
+        "cluster": inventory.cluster.name,
+        "hosts": hosts,
+        "job": job,
+        "workers": [
+            worker
+            for name, answer in answers.items()
+            if replicas and not isinstance(answer, HostError)
+            for worker in workers.of_snapshot(
+                name, answer, newest, has_ended=not job or job["ended"]
+            )
+        ],
+        "replicas": replicas,
+        "servers": _servers(states),
+        "repair": {
+            n: done for n, s in states.items() if n in repairing and (done := s.get("repair"))
+        },
+        "checkpoints": {
+            host.name: kept
+            for host in inventory.redis_hosts
+            if (kept := states[host.name].get("checkpoints"))
+        },
+        # While a job counts, digests differ by the commits between the readings of two hosts.
+        "in_step": bool(job and job["state"] in ("enqueueing", "counting"))
+        and all(replica["missing"] == 0 for replica in replicas.values()),
+        "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
+        # A host of an earlier version does not say which jobs it cannot read.
+        "unreadable": {j: w for s in states.values() for j, w in s.get("unreadable", {}).items()},
+        "planning": max(state.get("planning") or 0 for state in states.values()) or None,
+        "errors": errors(states.values()),
+        "faults": faults,
+        "reachability": reachability.reached_by_host(rows),
+    }
+
+
+def _servers(states: dict[str, HostState]) -> list[dict[str, Any]]:
+    seen = [state.get("servers") or [] for state in states.values()]
+    return max(seen, key=lambda servers: sum(server["sentinel"] for server in servers))
+
+
+def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
+    of_job = state["job"] if state["job"] and state["job"]["name"] == job else None
+    digest = of_job["digest"] if of_job else ""
+    return {
+        "reachable": state["reachable"],
+        "applied": sum(o["applied"] for o in of_job["origins"].values()) if of_job else 0,
+        "digest": digest,
+        "published": bool(of_job and of_job["published"]),
+        "extent": of_job.get("extent") if of_job else None,
+        "redis": state.get("redis"),
+        "error": state.get("error", ""),
+        "refuses": state.get("refuses", ""),
+        "short_digest": short_digest(digest),
+        "missing": missing,
+    }
+
+
+def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
+    """Return the job's status over all replicas."""
+    job_status = job_state(name, states)
+    if job_status is None:
+        return None
+    by_host = facts_of(name, states)
+    jobs = list(by_host.values())
+    return {
+        "name": name,
+        **job_status.figures(),
+        "total": job_status.total,
+        "applied": job_status.applied,
+        "dead": job_status.dead,
+        "origins": job_status.origins,
+        # Each replica keeps the statistics of its own host's queue.
+        "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
+        "losses": job_results.losses(jobs),
+        "stream": job_status.stream,
+        "missing": job_status.missing,
+        "repair": "manual" if job_status.manual_repair else "auto",
+        "repairs": drift.repairs(by_host),
+    }

@@ -1,0 +1,130 @@
+"""The status of the cluster on one screen, for a terminal.
+
+It begins with what changes during a job: the job, the replicas, the workers, and faults. Of
+processes it names only those that do not run, or were restarted. If lines are too many, the longest
+parts give way.
+"""
+
+from __future__ import annotations
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from faultline.jobs.progress import workers
+from faultline.jobs.progress.job_results import events
+from faultline.observe.status import tables
+from faultline.observe.status.gathering import Status
+from faultline.wc_client.drift import repair_texts
+from provision.reporting.formats import columns, format_size, short_digest
+from provision.reporting.output import with_program_name
+
+#: Maximum number of reasons to wait on the screen.
+SHOWN_REASONS = 3
+#: Lines of the screen that the typed command and the next prompt take.
+PROMPT_LINES = 2
+
+
+def render(status: Status, height: int = 24) -> RenderableType:
+    sections = (_job, _replicas, _workers, _faults, _troubles, _processes)
+    parts = [lines for section in sections if (lines := section(status))]
+    room, sizes = height - PROMPT_LINES, [len(lines) for lines in parts]
+    while sum(sizes) > room and max(sizes) > 2:
+        sizes[sizes.index(max(sizes))] -= 1
+    gaps, screen = min(3, len(parts) - 1, room - sum(sizes)), []
+    for number, (lines, size) in enumerate(zip(parts, sizes, strict=True)):
+        screen += _first(lines, size) + [Text()] * (number < gaps)
+    for line in screen:
+        line.no_wrap, line.overflow = True, "ellipsis"
+    return Group(*screen)
+
+
+def _line(text: str, style: str = "") -> Text:
+    return Text(with_program_name(text).replace("\n", " "), style)
+
+
+def _first(lines: list[Text], size: int) -> list[Text]:
+    if len(lines) <= size:
+        return lines
+    more = f"  and {len(lines) - size + 1} more: fab status --all"
+    return [*lines[: size - 1], _line(more, "dim")]
+
+
+def _job(status: Status) -> list[Text]:
+    lines = [tables.headline(status)]
+    if status.get("planning"):
+        lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
+    if job := status["job"]:
+        lines += _first([_line(f"  waits for {why}") for why in job["waits_for"]], SHOWN_REASONS)
+        dead = [f"given up: {dot}: {why['error']}" for dot, why in job["dead"].items()]
+        lines += _first([_line(f"  {text}", "red") for text in dead], 2)
+        past = [
+            "; ".join(repair_texts(job.get("repairs", ()))),
+            events(job["stats"], job["losses"]),
+        ]
+        lines += [_line(f"  {text}") for text in past if text]
+    return lines
+
+
+def _replicas(status: Status) -> list[Text]:
+    rows, styles = [["replica", "splits", "missing", "digest", "memory", ""]], ["bold"]
+    for name, replica in status["replicas"].items():
+        figures, problem = ["?"] * 4, replica["refuses"] or replica["error"]
+        if replica["reachable"]:
+            digest = short_digest(replica["digest"])
+            memory = format_size((replica["redis"] or {}).get("memory", 0))
+            figures = [f"{replica['applied']:,}", tables.missing(replica), digest, memory]
+        kind = "refuses" if replica["reachable"] else "no answer"
+        rows.append([name, *figures, problem and f"{kind}: {problem}"])
+        styles.append("red" if problem else "yellow" if replica.get("missing") else "")
+    lines = list(map(_line, columns(rows, "<>><><"), styles)) if status["replicas"] else []
+    if servers := [f"{server['host']} {server['role']}" for server in status["servers"]]:
+        lines.append(_line(f"servers: {', '.join(servers)}"))
+    return lines + tables.raft_lines(status)
+
+
+def _workers(status: Status) -> list[Text]:
+    found = sorted(status.get("workers", ()), key=lambda worker: not worker["faults"])
+    styles = ["bold", *("yellow" if worker["faults"] else "" for worker in found)]
+    return list(map(_line, workers.lines(found), styles))
+
+
+def _faults(status: Status) -> list[Text]:
+    """Return a line for each fault. A partition, which several hosts have, takes one."""
+    rows: dict[str, tuple[str, list[str]]] = {}
+    for fault in status["faults"]:
+        left = "left over" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
+        target, text = f"{fault['host']} {fault['target']}", fault["text"]
+        if fault["target"] == fault.get("id"):
+            target, text = fault["id"], f"{fault['host']}: {text}"
+        rows.setdefault(fault.get("id", target), (f"{target}, {left}", []))[1].append(text)
+    return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
+
+
+def _troubles(status: Status) -> list[Text]:
+    matrix = status["reachability"].items()
+    cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
+    texts = [f"measured cut: {', '.join(cuts)}"] if cuts else []
+    errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
+    texts += [f"checkpoint failed: {host}: {error}" for host, error in errors.items() if error]
+    texts += status["unreadable"].values()
+    return tables.silent_hosts(status) + [_line(text, "red") for text in texts]
+
+
+def _processes(status: Status) -> list[Text]:
+    """Return a line for each host with something to tell, or one for all."""
+    lines = []
+    for name, host in status["hosts"].items():
+        processes = host["processes"]
+        running = [p for p in processes if p["state"] == "RUNNING"]
+        texts = [f"{p['name']} {p['state']}" for p in processes if p not in running]
+        texts += [f"{p['name']} restarted {p['restarts']}x" for p in processes if p["restarts"]]
+        texts += [f"{p} not ready: {why}" for p, why in host.get("not_ready", {}).items()]
+        if host["error"] or not (processes or host.get("idle")):
+            reason = host["error"] or "no supervisord (run: fab provision)"
+            lines.append(_line(f"{name}: {reason}", "red"))
+        elif not status["replicas"]:
+            texts += [f"{p['name']} runs {p['uptime']}" for p in running]
+            lines.append(_line(f"{name} {host['address']}: {', '.join(texts) or 'has no program'}"))
+        elif texts:
+            lines.append(_line(f"{name}: {len(running)} running, {', '.join(texts)}"))
+    return lines or [_line("all processes run; details: fab status --all", "dim")]

@@ -1,0 +1,240 @@
+"""The content of a timeline, for the picture and the page: panels above each other with a common
+axis of time, and events by host. Pure functions.
+
+Times are seconds since the start of the run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from faultline.faults.table import KINDS
+from faultline.observe.timeline.reading import Timeline
+
+NAN = float("nan")
+# Colours that also colour-blind people tell apart (Okabe and Ito, 2008).
+BLUE, ORANGE, GREEN, RED = "#0072B2", "#E69F00", "#009E73", "#D55E00"
+PINK, SKY, YELLOW, GREY, BLACK = "#CC79A7", "#56B4E9", "#F0E442", "#888888", "#222222"
+
+
+@dataclass(frozen=True)
+class Line:
+    """A column of samples.csv. Its values are divided by `unit`."""
+
+    column: str
+    label: str
+    colour: str
+    unit: float = 1.0
+    is_filled: bool = False
+
+
+@dataclass(frozen=True)
+class Panel:
+    title: str
+    lines: tuple[Line, ...]
+    logarithmic: bool = False
+
+
+PANELS = (
+    Panel(
+        "inputs per second",
+        (Line("in", "in", BLUE), Line("out", "out", GREEN), Line("shed", "shed", RED)),
+    ),
+    Panel("workers alive", (Line("workers", "all hosts", BLACK),)),
+    Panel("MB per second", (Line("bytes", "out", GREEN, 1e6),)),
+    Panel(
+        "operations per second",
+        (
+            Line("answered", "answered", GREEN),
+            Line("unanswered", "without answer", BLACK),
+            Line("lost", "acknowledged, then lost", RED, is_filled=True),
+        ),
+    ),
+    Panel("waiting inputs", (Line("lag", "due, not counted", BLUE),)),
+    Panel(
+        "latency, ms",
+        (
+            Line("p50_ms", "p50", SKY),
+            Line("p90_ms", "p90", BLUE),
+            Line("p99_ms", "p99", ORANGE),
+            Line("p99.9_ms", "p99.9", RED),
+            Line("max_ms", "max", GREY),
+        ),
+        logarithmic=True,
+    ),
+    Panel(
+        "latency stages, p99 in ms",
+        (
+            Line("injection_p99_ms", "injection", PINK),
+            Line("queueing_p99_ms", "queueing", ORANGE),
+            Line("processing_p99_ms", "processing", GREEN),
+        ),
+        logarithmic=True,
+    ),
+    Panel(
+        "process memory, MB",
+        (
+            Line("workers_memory", "workers", GREEN, 1e6),
+            Line("driver_memory", "drivers", BLUE, 1e6),
+        ),
+    ),
+)
+HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
+
+
+def panels(timeline: Timeline) -> list[Panel]:
+    """Return the panels that have data, without lines that have none."""
+    columns = timeline.columns
+    with_data = []
+    for panel in (
+        PANELS[0],
+        _by_host("speed of each worker while counting, MB/s", columns, "speed_", 1e6),
+        _by_host("splits missing on each replica", columns, "lacks_"),
+        *PANELS[1:],
+        _by_host("Redis memory, MB", columns, "redis_", 1e6),
+    ):
+        kept = tuple(line for line in panel.lines if any(columns.get(line.column, ())))
+        if kept:
+            with_data.append(Panel(panel.title, kept, panel.logarithmic))
+    return with_data
+
+
+def _by_host(title: str, columns: Iterable[str], prefix: str, unit: float = 1.0) -> Panel:
+    names = (name for name in columns if name.startswith(prefix))
+    lines = (
+        Line(name, name.removeprefix(prefix), HOSTS[number % len(HOSTS)], unit)
+        for number, name in enumerate(names)
+    )
+    return Panel(title, tuple(lines))
+
+
+@dataclass(frozen=True)
+class Mark:
+    """Marker style for events without duration."""
+
+    label: str
+    colour: str
+    matplotlib: str
+    plotly: str
+
+
+MARKS = {
+    "kill": Mark("killed", RED, "X", "x"),
+    "worker-gone": Mark("worker gone", BLACK, "v", "triangle-down"),
+    "worker-back": Mark("worker started", GREEN, "^", "triangle-up"),
+    "redis-back": Mark("Redis started", BLUE, "D", "diamond"),
+    "takeover": Mark("takeover", ORANGE, "o", "circle"),
+    "adoption": Mark("adoption", BLUE, "s", "square"),
+    "repair": Mark("repair", GREEN, ".", "circle-open"),
+    "read-repair": Mark("read-repair", GREEN, "*", "star"),
+    "alike": Mark("replicas alike", PINK, "P", "cross"),
+    "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
+}
+#: Colours by the effect of a fault, and by the kind of another event.
+BANDS = {
+    "slows": ORANGE,
+    "freezes": YELLOW,
+    "crashes": BLACK,
+    "cuts": PINK,
+    "kills": RED,
+    "stops": RED,
+    "redis-away": RED,
+    "backpressure": SKY,
+    "witness": RED,
+    "lost": RED,
+}
+
+
+def mark(event: Mapping[str, Any]) -> Mark:
+    kind = "kill" if _is_kill(event) else event["kind"]
+    return MARKS.get(kind, Mark(kind, GREY, "s", "square"))
+
+
+def colour(kind: str) -> str:
+    """Return the colour for the bands of a kind."""
+    return BANDS.get(KINDS[kind].effect if kind in KINDS else kind, GREY)
+
+
+def _is_kill(event: Mapping[str, Any]) -> bool:
+    return event["kind"] in KINDS and KINDS[event["kind"]].effect == "kills"
+
+
+def kills(timeline: Timeline) -> list[float]:
+    """Return the times of kills."""
+    moments = (event for event in timeline.events if event["until"] is None)
+    return [event["at"] for event in moments if _is_kill(event)]
+
+
+def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
+    """Return (colour, from, to) of faults that last. Overlapping ones of a kind are one band."""
+    by_kind: dict[str, list[list[float]]] = defaultdict(list)
+    for event in timeline.events:
+        spans = by_kind[event["kind"]]
+        if event["until"] is None or event["kind"] in ("wait", "witness", "lost"):
+            continue
+        if spans and event["at"] <= spans[-1][1]:
+            spans[-1][1] = max(spans[-1][1], event["until"])
+        else:
+            spans.append([event["at"], event["until"]])
+    return [(colour(kind), at, until) for kind, spans in by_kind.items() for at, until in spans]
+
+
+@dataclass(frozen=True)
+class Label:
+    """An event that lasts, with its text, in a lane where it covers no other."""
+
+    event: Mapping[str, Any]
+    lane: int
+    text_at: float
+    """The begin of the event, or its end if it is shorter than its text."""
+    is_before: bool
+    """True if the text is before that time, because there is no room after it."""
+
+
+@dataclass(frozen=True)
+class Lanes:
+    """The panel of events: for each host a lane with marks, and below it lanes with labels."""
+
+    first: dict[str, int]
+    labels: list[Label]
+    count: int
+
+
+def lanes(timeline: Timeline, character: float) -> Lanes:
+    """Return the panel of events. `character`: the width of a character, as a part of the axis."""
+    first: dict[str, int] = {}
+    labels: list[Label] = []
+    count = 0
+    for host in timeline.hosts:
+        first[host] = count
+        free: list[float] = []  # the time from which each lane is free
+        for event in timeline.events:
+            if event["host"] != host or event["until"] is None:
+                continue
+            width = character * timeline.length * (len(event["text"]) + 2)
+            begin, end = event["at"], event["until"]
+            text_at = begin if begin + width <= end else end
+            is_before = text_at + width > timeline.length
+            if is_before:
+                text_at = begin
+                begin -= width
+            lane = next((n for n, until in enumerate(free) if until <= begin), len(free))
+            free[lane : lane + 1] = [max(end, text_at + width * (not is_before))]
+            labels.append(Label(event, count + 1 + lane, text_at, is_before))
+        count += 1 + len(free)
+    return Lanes(first, labels, count)
+
+
+def steps(line: Line, timeline: Timeline) -> tuple[list[float], list[float]]:
+    """Return the end and the height of each step of a line; the height is NaN where not measured.
+
+    The first point is the beginning of the first step.
+    """
+    ends = [float(end or 0) for end in timeline.columns["second"]]
+    values = [
+        NAN if value is None else value / line.unit for value in timeline.columns[line.column]
+    ]
+    return [0.0, *ends], [values[0], *values]

@@ -1,0 +1,115 @@
+"""A timeline as a page that needs no network: it includes plotly's script."""
+
+from __future__ import annotations
+
+from html import escape
+
+from plotly import io as plotly_io  # type: ignore[import-untyped]
+from plotly.graph_objects import Figure, Scatter  # type: ignore[import-untyped]
+from plotly.subplots import make_subplots  # type: ignore[import-untyped]
+
+from faultline.observe.timeline import chart
+from faultline.observe.timeline.reading import Timeline
+
+#: Heights in pixels: a lane of events, a panel, the gap between two panels, the rest.
+LANE, PANEL, GAP, REST = 22, 140, 36, 150
+#: Approximate width of a character of an event's text, as a part of the axis.
+CHARACTER = 1 / 190
+PAGE = """<!DOCTYPE html>
+<html lang="en"><head><meta charset="utf-8"><title>{title}</title></head>
+<body style="margin: 0">{body}</body></html>
+"""
+
+
+def draw(timeline: Timeline) -> str:
+    """Return the page."""
+    panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
+    heights = [LANE * lanes.count, *[PANEL] * len(panels)]
+    height = sum(heights) + GAP * len(panels)
+    figure = make_subplots(
+        rows=len(heights),
+        shared_xaxes=True,
+        row_heights=heights,
+        vertical_spacing=GAP / height,
+        subplot_titles=["", *(panel.title for panel in panels)],
+    )
+    _events(figure, timeline, lanes)
+    for row, panel in enumerate(panels, 2):
+        for line in panel.lines:
+            x, y = chart.steps(line, timeline)
+            figure.add_trace(
+                Scatter(x=x, y=y, name=line.label, mode="lines",
+                        line={"shape": "vh", "color": line.colour},
+                        fill="tozeroy" if line.is_filled else None, yhoverformat=",.3~r",
+                        legendgroup=panel.title, legendgrouptitle_text=panel.title),
+                row, 1,
+            )  # fmt: skip
+        figure.update_yaxes(
+            type="log" if panel.logarithmic else "linear", rangemode="tozero", row=row
+        )
+    # With a common axis of time, hovering shows the values of that time in every panel.
+    axis = f"x{len(heights)}"
+    figure.update_traces(xaxis=axis)
+    figure.update_xaxes(range=[0, timeline.length], hoverformat=".1f")
+    figure.update_xaxes(title_text=timeline.axis, row=len(heights))
+    top = 1 - heights[0] / height  # of the panels, below the events
+    across = {"xref": axis, "yref": "paper", "y0": 0, "y1": top, "layer": "below"}
+    for colour, at, until in chart.bands(timeline):
+        figure.add_shape(x0=at, x1=until, fillcolor=colour, opacity=0.13, line_width=0, **across)
+    for at in chart.kills(timeline):
+        figure.add_shape(
+            type="line", x0=at, x1=at, line={"color": chart.RED, "dash": "dot"}, **across
+        )
+    figure.update_annotations(x=0, xanchor="left", font_size=14)  # the panels' titles
+    finding = timeline.finding and (
+        f'<br><sup style="color: {chart.RED}">{escape(timeline.finding, quote=False)}</sup>'
+    )
+    figure.update_layout(
+        plot_bgcolor="rgba(0, 0, 0, 0)",  # otherwise panels hide the bands below
+        title={"text": f"<b>{escape(timeline.title)}</b>{finding}", "x": 0.01},
+        height=height + REST,
+        template="plotly_white",
+        hovermode="x unified",
+        hoversubplots="axis",
+    )
+    options = {"displaylogo": False, "responsive": True}
+    body = plotly_io.to_html(figure, options, include_plotlyjs=True, full_html=False)
+    return PAGE.format(title=escape(timeline.title), body=body)
+
+
+def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
+    """Draw the events: one trace for the marks of a kind, and one for each event that lasts."""
+    # An invisible point draws the lanes even without events.
+    figure.add_trace(Scatter(x=[0], y=[0], opacity=0, hoverinfo="skip", showlegend=False), 1, 1)
+    for label in lanes.labels:
+        event = label.event
+        # A point per second, or per pixel, so that hovering finds the event everywhere.
+        steps = range(0, int(event["until"] - event["at"]) + 1, 1 + int(timeline.length / 2000))
+        x = [*(event["at"] + step for step in steps), event["until"]]
+        text = [""] * len(x)
+        text[0 if label.text_at == event["at"] else -1] = event["text"]
+        # plotly 6 refuses the shorter #rrggbbaa.
+        red, green, blue = bytes.fromhex(chart.colour(event["kind"]).removeprefix("#"))
+        figure.add_trace(
+            Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,
+                    textposition="middle left" if label.is_before else "middle right",
+                    line={"color": f"rgba({red}, {green}, {blue}, 0.47)", "width": 15},
+                    hovertemplate=event["text"], name=event["host"]),
+            1, 1,
+        )  # fmt: skip
+    moments = [event for event in timeline.events if event["until"] is None]
+    for mark in dict.fromkeys(map(chart.mark, moments)):
+        marked = [event for event in moments if chart.mark(event) == mark]
+        figure.add_trace(
+            Scatter(x=[event["at"] for event in marked],
+                    y=[lanes.first[event["host"]] for event in marked], mode="markers",
+                    marker={"color": mark.colour, "symbol": mark.plotly, "size": 10},
+                    name=mark.label, legendgroup="events", legendgrouptitle_text="events",
+                    text=[f"{event['host']}: {event['text']}" for event in marked],
+                    hovertemplate="%{text}"),
+            1, 1,
+        )  # fmt: skip
+    figure.update_yaxes(
+        tickvals=list(lanes.first.values()), ticktext=list(lanes.first),
+        range=[lanes.count - 0.5, -0.5], showgrid=False, zeroline=False, row=1,
+    )  # fmt: skip

@@ -1,0 +1,112 @@
+"""A timeline as a picture, 1600 pixels wide."""
+
+from __future__ import annotations
+
+import io
+from typing import Any
+
+import matplotlib as mpl
+from matplotlib.figure import Figure
+from matplotlib.ticker import LogFormatter
+
+from faultline.observe.timeline import chart
+from faultline.observe.timeline.reading import Timeline
+
+#: Inches: the picture's width, and the heights of a lane of events, of a panel and of the rest.
+WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.55, 1.3
+#: Approximate width of a character of an event's text, as a part of the axis.
+CHARACTER = 1 / 215
+#: A legend of more lines would leave no room for the panels. The page has all.
+LEGEND_LINES = 18
+STYLE: Any = {
+    "font.size": 11,
+    "text.parse_math": False,  # a client's value may contain $
+    "axes.spines.top": False,
+    "axes.spines.right": False,
+    "axes.edgecolor": "#999999",
+    "axes.grid": True,
+    "grid.color": "#e4e4e4",
+    "axes.axisbelow": True,
+}
+
+
+def draw(timeline: Timeline) -> bytes:
+    """Return the PNG."""
+    panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
+    heights = [LANE * lanes.count, *[PANEL] * len(panels)]
+    with mpl.rc_context(STYLE):
+        figure = Figure(figsize=(WIDTH, sum(heights) + REST), dpi=100, layout="constrained")
+        title = f"{timeline.title}\n{timeline.finding}".strip()
+        size, colour = (13, chart.RED) if timeline.finding else (15, "black")
+        figure.suptitle(title, fontsize=size, color=colour, fontweight="bold", x=0.01, ha="left")
+        rows = figure.subplots(len(heights), sharex=True, squeeze=False, height_ratios=heights)
+        _events(rows[0, 0], timeline, lanes)
+        for axes, panel in zip(rows[1:, 0], panels, strict=True):
+            _panel(axes, panel, timeline)
+        rows[-1, 0].set_xlim(0, timeline.length)
+        rows[-1, 0].set_xlabel(timeline.axis)
+        picture = io.BytesIO()
+        figure.savefig(picture)
+    return picture.getvalue()
+
+
+def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
+    for label in lanes.labels:
+        at, until = label.event["at"], label.event["until"]
+        colour = chart.colour(label.event["kind"])  # its edge shows what lasts for a moment
+        axes.barh(label.lane, until - at, 0.8, at, color=colour, edgecolor=colour, alpha=0.45)
+        side, text = "right" if label.is_before else "left", f" {label.event['text']} "
+        axes.text(label.text_at, label.lane, text, va="center", ha=side, fontsize=9)
+    legend = {}
+    for event in timeline.events:
+        if event["until"] is None:
+            mark = chart.mark(event)
+            (legend[mark.label],) = axes.plot(
+                event["at"],
+                lanes.first[event["host"]],
+                mark.matplotlib,
+                color=mark.colour,
+                markersize=14 if mark.matplotlib == "*" else 8,
+                clip_on=False,
+            )
+    for lane in list(lanes.first.values())[1:]:
+        axes.axhline(lane - 0.5, color="#cccccc", linewidth=0.8)
+    axes.set_yticks(list(lanes.first.values()), list(lanes.first))
+    axes.set_ylim(lanes.count - 0.5, -0.5)
+    axes.grid(axis="y", visible=False)
+    if legend:
+        position = {"loc": "lower right", "bbox_to_anchor": (1, 1), "ncols": len(legend)}
+        axes.legend(legend.values(), legend, frameon=False, **position)
+
+
+def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
+    for colour, at, until in chart.bands(timeline):
+        axes.axvspan(at, until, color=colour, alpha=0.13, linewidth=0)
+    for at in chart.kills(timeline):
+        axes.axvline(at, color=chart.RED, linewidth=1.2, linestyle=":")
+    for line in panel.lines:
+        axes.plot(
+            *chart.steps(line, timeline),
+            color=line.colour,
+            label=line.label,
+            drawstyle="steps-pre",
+        )
+        if line.is_filled:
+            axes.fill_between(
+                *chart.steps(line, timeline), step="pre", color=line.colour, alpha=0.6
+            )
+    if panel.logarithmic:
+        axes.set_yscale("log")
+        axes.yaxis.set_minor_formatter(LogFormatter())
+    else:
+        axes.set_ylim(0, 1.05 * axes.get_ylim()[1])
+    axes.yaxis.set_major_formatter(lambda value, _: f"{value:,.10g}")
+    axes.set_title(panel.title, loc="left", fontsize=11)
+    if len(panel.lines) <= LEGEND_LINES:
+        axes.legend(
+            loc="center left",
+            bbox_to_anchor=(1, 0.5),
+            frameon=False,
+            labelspacing=0.15,
+            ncols=1 + (len(panel.lines) - 1) // 6,
+        )

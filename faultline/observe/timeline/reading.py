@@ -1,0 +1,60 @@
+"""Read a run's folder for its timeline. Times are seconds since the start of the run."""
+
+from __future__ import annotations
+
+import csv
+import json
+import time
+from collections import defaultdict
+from dataclasses import dataclass
+from textwrap import shorten
+from typing import Any
+
+from faultline.runs.folder import Run
+from provision.reporting.formats import format_duration, plural
+
+#: Most characters of a finding: one line of the picture.
+FINDING = 150
+
+
+@dataclass(frozen=True)
+class Timeline:
+    title: str
+    axis: str
+    """The title of the axis of time."""
+    length: float
+    hosts: list[str]
+    columns: dict[str, list[float | None]]
+    """The columns of samples.csv."""
+    events: list[dict[str, Any]]
+    finding: str = ""
+    """The reason of a verdict that is not valid."""
+
+
+def read(run: Run) -> Timeline:
+    """Read a run. Call it within `Runs.as_owner`."""
+    facts = run.facts
+    start, length = facts["start"], facts["end"] - facts["start"]
+    columns: dict[str, list[float | None]] = defaultdict(list)
+    with (run.path / "samples.csv").open(newline="") as samples:
+        for row in csv.DictReader(samples):
+            for name, value in row.items():
+                columns[name].append(float(value) if value else None)
+    if facts["kind"] == "job":  # all inputs arrive at its start, and this peak would hide the rest
+        columns.pop("in", None)
+    events = [json.loads(line) for line in (run.path / "events.jsonl").read_text().splitlines()]
+    for event in events:
+        event["at"] = min(length, max(0.0, event["at"] - start))
+        if event["until"] is not None:
+            event["until"] = min(length, event["until"] - start)
+    unit = {"stream": "file", "history": "operation"}.get(facts["kind"], "split")
+    inputs = plural(int(facts["inputs"]), unit)
+    verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)
+    title = f"{facts['kind']} {facts['name']}: {inputs} in {format_duration(length)}{verdict}"
+    if missing := facts.get("missing"):
+        title += f" (without the data of {', '.join(missing)})"
+    start_time = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(start))
+    axis = f"seconds since {start_time}, on cluster {facts['cluster']}"
+    lanes = dict.fromkeys([*facts["hosts"], *(event["host"] for event in events)])
+    finding = shorten("" if run.verdict == "valid" else run.reason, FINDING, placeholder=" ...")
+    return Timeline(title, axis, length, list(lanes), dict(columns), events, finding)

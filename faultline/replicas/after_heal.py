@@ -1,0 +1,49 @@
+"""`fab heal`: end faults, and say what partitions have left behind."""
+
+from __future__ import annotations
+
+import time
+
+from faultline.faults.answers import Healed
+from faultline.faults.heal import end_and_prove
+from faultline.faults.report import Report
+from faultline.jobs.state.job_state import ask, job_state, latest
+from faultline.wc_client.drift import missing_text
+from faultline.wc_client.hosts import Cluster
+from provision.inventory.model import Inventory
+from provision.reporting.result import Listener, Result
+
+#: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
+#: manual repair, what they commit in these seconds would be missing after the next read repair.
+PROBE_SECONDS = 3.0
+
+
+def heal(
+    inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
+) -> Result[Healed]:
+    report = end_and_prove(inventory, listener, ids, every=every)
+    if report.answer.get("reachable") and len(inventory.replicas) > 1:
+        _tell_drift(inventory, report)
+    return report.result()
+
+
+def _tell_drift(inventory: Inventory, report: Report[Healed]) -> None:
+    """Say how far the replicas of the latest job are apart, and what mends that."""
+    with Cluster(inventory) as cluster:
+        answers = ask(cluster, "")
+        job = job_state(latest(answers.values()), answers)
+        if job and job.manual_repair and not job.ended and report.answer["healed"]:
+            time.sleep(PROBE_SECONDS)
+            job = job_state(job.name, ask(cluster, job.name))
+    if job is None:
+        return
+    report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}
+    unknown = [host.name for host in inventory.replicas if host.name not in job.missing]
+    if text := missing_text(job.missing):
+        report.say(f"the replicas of {job.name} still differ:\n  {text}")
+        who = "they stay so until" if job.manual_repair else "they repair themselves; at once with"
+        report.say(f"{who}: fab read-repair")
+    elif not unknown:
+        report.say(f"no replica misses a split of {job.name}")
+    if unknown:
+        report.say(f"not compared: {', '.join(unknown)}; see: fab read-repair --check")

@@ -1,0 +1,54 @@
+"""Save the Redis servers to disk now."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, TypedDict
+
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.inventory.model import Host, Inventory
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_checkpoint
+from provision.reporting.result import Result, reasons
+
+#: The use of an extra checkpoint, by the inventory's durability.
+MEANING = {
+    "none": "durability = none: a Redis that is killed comes back with this checkpoint",
+    "checkpoint": "a Redis that is killed now comes back with this checkpoint",
+    "aof": "durability = aof: this is a copy, redis/dump.rdb, which Redis does not read: if it is"
+    " killed, it comes back with its append-only file",
+}
+
+
+class Checkpoints(TypedDict):
+    """``checkpoints`` and the reasons of those that ``failed``, by host."""
+
+    checkpoints: dict[str, dict[str, Any]]
+    failed: dict[str, str]
+    meaning: str
+
+
+def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
+    if inventory.redis.durability not in MEANING:
+        raise UsageError(
+            f'replication = "{inventory.redis.replication}": there are no checkpoints, as every'
+            " write is in the log of most nodes before it is acknowledged"
+        )
+    with Cluster(inventory) as cluster:
+        # No timeout: large checkpoints take long.
+        ask = partial(cluster.ask, timeout=None)
+        answers = cluster.on_all(lambda redis: ask(redis, "checkpoint"), hosts)
+    taken, failed = {}, {}
+    for name, answer in answers.items():
+        if isinstance(answer, HostError):
+            failed[name] = answer.reason
+        elif answer["error"]:
+            failed[name] = answer["error"]
+        else:
+            taken[name] = {key: value for key, value in answer.items() if key != "error"}
+    meaning = MEANING[inventory.redis.durability]
+    lines = [f"{name}: checkpoint: {format_checkpoint(figures)}" for name, figures in taken.items()]
+    lines += [f"{name}: the checkpoint failed: {reason}" for name, reason in failed.items()]
+    result = Checkpoints(checkpoints=taken, failed=failed, meaning=meaning)
+    return Result(result, [*lines, *[meaning] * bool(taken)], reasons(failed))

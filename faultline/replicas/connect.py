@@ -1,0 +1,97 @@
+"""Say how to read the published counts with any Redis client."""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import suppress
+from typing import TypedDict
+
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.connect.factory import abilities
+from provision.host.layout import secret_path
+from provision.inventory.model import Host, Inventory
+from provision.reporting.result import Listener, Result, Verbatim
+
+USER = "reader"
+
+
+class Place(TypedDict):
+    """``enter``: a command that runs another, or a shell, where the Redis is reachable."""
+
+    host: str
+    socket: str
+    address: str
+    port: int
+    user: str
+    password_file: str
+    enter: str
+
+
+def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Place]:
+    """Return how to reach a host's Redis as a reader. Raises HostError."""
+    folder = inventory.folder(target)
+    place: Place = {
+        "host": target.name,
+        "socket": f"{folder}/redis/reader.sock",
+        "address": target.address,
+        "port": inventory.redis.port,
+        "user": USER,
+        "password_file": secret_path(folder, USER),
+        "enter": _enter(inventory, target),
+    }
+    with Cluster(inventory) as cluster:
+        _check(cluster, target, place)
+        job = None
+        if listener.is_person:
+            from faultline.jobs.state import finding  # noqa: PLC0415 - slow
+
+            with suppress(HostError):
+                job = finding.find(cluster)
+    shell = ""
+    if not abilities(inventory).is_local:
+        shell = f"{place['enter']}{'' if target.user in ('', 'root') else ' sudo -s'}"
+    return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
+
+
+def _check(cluster: Cluster, host: Host, place: Place) -> None:
+    """Raise HostError if the host lacks the password or the socket."""
+    for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
+        command = f"test {test} {shlex.quote(str(path))}"
+        if cluster.connector(host).run(command, check=False).exit_code != 0:
+            raise HostError(host.name, f"{path} is not there (run: fab provision)")
+
+
+def _enter(inventory: Inventory, host: Host) -> str:
+    if abilities(inventory).has_namespace:
+        return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
+    if abilities(inventory).is_local:
+        return "env"
+    address = host.ssh_address or host.address
+    return f"ssh -t -p {host.port} {host.user}@{address}"
+
+
+def explain(place: Place, job: str, shell: str) -> str:
+    """Return instructions for redis-cli and Python, with a job as example.
+
+    ``shell``: a command that opens a root shell on the host, if that is another machine. The
+    password stays in its file: `$(...)` reads it into the shell's environment, where redis-cli
+    finds it. It goes to the socket, because the address of a network namespace leads to another
+    machine if a program outside uses it.
+    """
+    first = f"    {shell}\n" if shell else ""
+    return f"""\
+Redis of {place["host"]}: {place["socket"]}
+Only root, or the user who made the hosts, can open this socket.
+The user {USER} may read, and do nothing else.
+
+{first}    export REDISCLI_AUTH=$(cat {place["password_file"]})
+    redis-cli -s {place["socket"]} --user {USER} hkeys wc:jobs
+    redis-cli -s {place["socket"]} --user {USER} \\
+        zrevrange '{{{job}}}:counts' 0 9 withscores
+
+From Python, in the same shell, with the package redis:
+
+    import os, redis
+    r = redis.Redis(unix_socket_path="{place["socket"]}", username="{USER}",
+                    password=os.environ["REDISCLI_AUTH"], decode_responses=True)
+    print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent"))"""

@@ -1,0 +1,154 @@
+"""Read repair, started from the controller on a host that reaches all replicas, if there is one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from typing import NotRequired, cast
+
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.reporting.formats import (
+    columns,
+    format_duration,
+    format_inputs,
+    format_size,
+    plural,
+    printable,
+    short_digest,
+)
+from wc.core.records import RepairResult, Side
+
+
+class Repair(RepairResult):
+    """The result of the host that reached most replicas, with the figures of all hosts summed.
+
+    ``sides``: the groups of replicas that could be compared. ``silent``: those in no group.
+    ``adopting``: the jobs with manual repair that now adopt their splits.
+    """
+
+    sides: NotRequired[list[list[str]]]
+    silent: NotRequired[list[str]]
+    adopting: NotRequired[list[str]]
+
+
+def read_repair(
+    cluster: Cluster, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
+) -> Repair:
+    """Compare the replicas and copy missing dots. Raises HostError.
+
+    A host behind a partition repairs only the replicas that it reaches, so hosts are asked in turn
+    until one reaches all replicas.
+    """
+    words = ["repair", "--job", job, *(["--check"] if check else [])]
+    for name in sources:
+        words += ["--source", name]
+    for name in targets:
+        words += ["--target", name]
+    answers: list[RepairResult] = []
+    asked, errors = [], []
+    for host in cluster.inventory.replicas:
+        try:
+            answers.append(answer := cluster.ask(host, *words, timeout=None))
+        except HostError as error:
+            errors.append(error)
+            continue
+        asked.append(host)
+        # Deltas that are missing although all replicas answer may be in another host's archive.
+        if not answer["unreachable"] and (check or not answer["left"]):
+            break
+    if not answers:
+        raise errors[0]
+    total: Repair = {**_together(answers), "adopting": []}
+    if total["silent"] and not check:  # a host behind a partition counts its own splits
+        gone = json.dumps(dict.fromkeys(total["jobs"], total["silent"]))
+        told = cluster.on_all(lambda host: cluster.ask(host, "allow-adoption", stdin=gone), asked)
+        jobs = (one["jobs"] for one in told.values() if not isinstance(one, HostError))
+        total["adopting"] = sorted(set().union(*jobs))
+    return total
+
+
+def _together(answers: list[RepairResult]) -> Repair:
+    """Return one answer for several hosts, each of which has repaired what it reaches."""
+    total = cast(Repair, {**min(reversed(answers), key=lambda one: len(one["unreachable"]))})
+    for key in ("missing", "copied", "bytes", "rounds", "lost"):
+        total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
+    total["seconds"] = sum(answer["seconds"] for answer in answers)
+    total["before"] = _merged(answer.get("before", {}) for answer in reversed(answers))
+    total["after"] = _merged(answer.get("after", {}) for answer in answers)
+    groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
+    total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
+    total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
+    return total
+
+
+def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[str, Side]]:
+    """Return the last reading of each job's replicas."""
+    merged: dict[str, dict[str, Side]] = {}
+    for reading in readings:
+        merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}
+    return merged
+
+
+def unreachable_lines(answer: Repair, verb: str) -> list[str]:
+    """Name the sides of a partition, and the replicas that nobody reaches."""
+    lines = []
+    if len(sides := answer.get("sides", ())) > 1:
+        named = " | ".join(", ".join(side) for side in sides)
+        lines.append(f"the network is cut into the sides {named}; fab heal, then {verb} again")
+    if silent := ", ".join(answer.get("silent", answer["unreachable"])):
+        lines.append(f"unreachable: {silent}; {verb} again when it is back")
+    if jobs := ", ".join(answer.get("adopting", ())):
+        lines.append(f"{jobs}: another host may now adopt the splits of {silent}")
+    return lines
+
+
+def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[str]:
+    """Return a line for each replica before a repair, and for each after it."""
+    word = next((row["word"] for row in (*after.values(), *before.values()) if row["word"]), "")
+    rows = [[job, "replica", "splits", f'"{printable(word)}"' if word else "", "digest"]]
+    for moment, replicas in (("before" if after else "now", before), ("after", after)):
+        for number, (name, row) in enumerate(sorted(replicas.items())):
+            is_known = word and row["count"] is not None and row["word"] in (word, None)
+            figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
+            rows.append(["" if number else moment, name, *figures, short_digest(row["digest"])])
+    return columns(rows, "<<>><") if before or after else []
+
+
+def repair_lines(answer: Repair, *, check: bool) -> list[str]:
+    """Describe a read repair, in lines of text."""
+    names, seconds, lines = answer["jobs"], answer["seconds"], []
+    jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no job yet"
+    for job, before in answer.get("before", {}).items():
+        lines += _table(job, before, {} if check else answer["after"][job])
+    did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
+    if check:  # dots that all replicas have lost cannot be copied
+        did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
+    took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
+    compared = f"compared {plural(answer['compared'], 'split')}, {answer['missing']:,} missing"
+    compared += " within sides" * (len(answer.get("sides", ())) > 1)
+    lines += [f"{jobs}: {compared}, {did}, in {took}", *unreachable_lines(answer, "repair")]
+    # A host of an earlier version does not say the following.
+    lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
+    if lost := answer.get("lost"):
+        lines.append(f"the replicas had lost the counts of {plural(lost, 'dot')}")
+    if uncounted := answer.get("uncounted"):
+        lines.append(
+            f"no replica that answered has the counts of {plural(uncounted, 'split')}; fab status "
+            "shows when the job has counted all"
+        )
+    if disputed := answer.get("disputed"):
+        lines.append(
+            f"the replicas have different counts of the same splits: {', '.join(disputed)}; "
+            "their origins' drivers have these counted again"
+        )
+    for base in answer.get("disputed_bases", ()):
+        lines.append(
+            f"the replicas have different counts of the same splits inside the base of "
+            f"{base['origin']}, and it is unknown which are right; start the job anew: "
+            f"fab start-job --replace --name {base['job']} {format_inputs(base['input'])}"
+        )
+    if answer["converged"]:
+        lines.append("all replicas hold the same")
+    elif not answer["unreachable"]:  # else nobody knows
+        lines.append("replicas are incomplete" if uncounted else "replicas differ")
+    return lines

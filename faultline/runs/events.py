@@ -1,0 +1,136 @@
+"""The events of a run: faults, and changes in the rows that hosts recorded. Pure functions.
+
+An event is {"at", "until", "kind", "host", "text"}, with seconds since the epoch; `until` is None
+for a moment. That of a fault also has its "id", and how many inputs were "left" when it began.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
+
+from faultline.runs.seconds import Row
+from faultline.wc_client.drift import repair_texts
+from provision.reporting.formats import format_checkpoint, plural
+
+Event = dict[str, Any]
+
+#: Hosts record about a row per second: after this many seconds without one, the driver was away.
+SILENCE_SECONDS = 3.0
+#: Replicas differ briefly whenever a split is counted. Longer differences, in seconds, are events.
+APART_SECONDS = 3.0
+
+
+def event(host: str, kind: str, text: str, at: float, until: float | None = None) -> Event:
+    return {"at": at, "until": until, "kind": kind, "host": host, "text": text}
+
+
+def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
+    """Return the event of a fault of faults/remote.py. A fault still in force ends with the run."""
+    # A partition is its own target; its text names the hosts.
+    target = "" if fault["target"] == fault["id"] else f"{fault['target']} "
+    at, ended = fault["began"], fault["ended"]
+    until = None if at == ended else ended or end
+    found = event(fault["host"], fault["fault"], f"{target}{fault['text']}", at, until)
+    return found | {"id": fault["id"], "left": left}
+
+
+def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
+    failed = checkpoint["error"]
+    text = (
+        f"checkpoint failed: {failed}" if failed else f"checkpoint: {format_checkpoint(checkpoint)}"
+    )
+    return event(host, "checkpoint", text, checkpoint["at"])
+
+
+def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
+    """Return the event of a row of wc/core/repairs.py: on the adopter, or on the mended replica."""
+    row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
+    (text,) = repair_texts([row])
+    if action == "adopted":
+        return event(host, "adoption", text, at)
+    return event(replica, "read-repair" if process == "read-repair" else "repair", text, at)
+
+
+def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    """Yield the events in a host's rows, which are those of `seconds.since`."""
+    recorded = rows[1:]
+    for before, row in pairwise(recorded):
+        if row["at"] - before["at"] > SILENCE_SECONDS:
+            text = "nothing measured: the driver was away"
+            yield event(host, "driver-away", text, before["at"], row["at"])
+        yield from _workers(host, before.get("workers", {}), row.get("workers", {}), row["at"])
+    yield from _redis(host, recorded)
+    for before, row in pairwise(rows):
+        if (taken := _growth(before, row, "stats", "takeovers")) > 0:
+            text = plural(int(taken), "split taken over", "splits taken over")
+            yield event(host, "takeover", text, row["at"])
+    for first, last in _spans(rows, lambda before, row: _growth(before, row, "waited") > 0):
+        text = f"injection held back for {_growth(first, last, 'waited'):.1f} s"
+        yield event(host, "backpressure", text, first["at"], last["at"])
+
+
+def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
+    """Yield an event when all digests are equal again after more than APART_SECONDS.
+
+    ``rows`` maps each host to its rows. While commits go on, hosts record equal digests only by
+    chance: so a digest counts only if it lasts for two rows, or is the last.
+    """
+    digests = (
+        (row["at"], host, row["replica"]["digest"])
+        for host, recorded in rows.items()
+        for row in recorded
+        if row.get("replica")
+    )
+    lasting = set()
+    for recorded in rows.values():
+        own = [row["replica"]["digest"] for row in recorded if row.get("replica")]
+        lasting |= {one for one, later in pairwise(own + own[-1:]) if one == later}
+    latest: dict[str, str] = {}
+    together, were_apart = None, False
+    for at, host, digest in sorted(digests):
+        latest[host] = digest
+        if len(set(latest.values())) > 1:
+            continue
+        were_apart |= together is not None and at - together > APART_SECONDS
+        if were_apart and digest in lasting:
+            were_apart = False
+            yield from (event(name, "alike", "replicas are alike", at) for name in latest)
+        together = at
+
+
+def _workers(host: str, before: dict[str, int], now: dict[str, int], at: float) -> Iterator[Event]:
+    for name in sorted(before.keys() - now.keys()):
+        yield event(host, "worker-gone", f"{name} is gone", at)
+    for name in sorted(name for name in now if now[name] != before.get(name)):
+        yield event(host, "worker-back", f"{name} was started", at)
+
+
+def _redis(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    for first, last in _spans(rows, lambda before, _: before.get("redis", 0) is None):
+        yield event(host, "redis-away", "Redis does not answer", first["at"], last["at"])
+    for before, row in pairwise([row for row in rows if row.get("redis")]):
+        if before["redis"]["id"] != row["redis"]["id"]:
+            yield event(host, "redis-back", "Redis was started again", row["at"])
+
+
+def _growth(before: Row, row: Row, *path: str) -> float:
+    """Return the growth of a counter from one row to a later one."""
+    first, last = before, row
+    for key in path[:-1]:
+        first, last = first.get(key, {}), last.get(key, {})
+    return float(last.get(path[-1], 0) - first.get(path[-1], 0))
+
+
+def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[tuple[Row, Row]]:
+    """Yield the first and last row of each stretch in which `holds` is true for all neighbours."""
+    first: Row | None = None
+    for before, row in pairwise(rows):
+        if holds(before, row):
+            first = first or before
+        elif first:
+            yield first, before
+            first = None
+    if first:
+        yield first, rows[-1]

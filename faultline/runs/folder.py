@@ -1,0 +1,197 @@
+"""The folders of runs, `runs/NAME-YYYYMMDD-HHMMSS/`: written, listed, read and removed.
+
+`run.json` is written last, so a folder that has it is complete. It also marks the folder as a run:
+no other folder is ever removed. `runs/latest` is a link to the run that began last.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from provision.inventory.fields import nearest
+from provision.reporting.exit_codes import CommandError
+from provision.user_files.owner import acting_as_owner
+
+RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
+HISTORY = "history.jsonl"
+LEAVES_RUNS = (
+    "fab start-job leaves one there, or record-history for programs of your own; draw a job that"
+    " nobody followed by fab timeline --job NAME"
+)
+
+
+class RunError(CommandError):
+    """A run cannot be found, written or removed; the message says why."""
+
+    kind = "run"
+
+
+@dataclass(frozen=True)
+class Run:
+    """A run's folder, and the content of its run.json. Read other files within `Runs.as_owner`."""
+
+    path: Path
+    facts: dict[str, Any]
+
+    @property
+    def name(self) -> str:
+        return self.path.name
+
+    @property
+    def verdict(self) -> str:
+        """The verdict of `fab verify`: valid, invalid or unknown; "" without one."""
+        return str((_json(self.path / VERDICT) or {}).get("verdict", ""))
+
+    @property
+    def reason(self) -> str:
+        """The reason of the verdict; "" without one."""
+        return str((_json(self.path / VERDICT) or {}).get("reason", ""))
+
+    @property
+    def unseen(self) -> list[str]:
+        """Texts about what the run and its verdict leave out, besides the data of missing hosts."""
+        texts = []
+        if not self.facts.get("ended", True):
+            texts.append("recorded before its end")
+        elif not self.facts.get("figures", {}).get("complete", True):
+            texts.append("not all splits were counted")
+        without = (_json(self.path / VERDICT) or {}).get("without")
+        return texts + ([f"{', '.join(without)} not verified"] if without else [])
+
+    @property
+    def size(self) -> int:
+        """The bytes of all files."""
+        return sum(file.stat().st_size for file in self.path.iterdir())
+
+
+def folder_name(name: str, start: float) -> str:
+    return f"{name}-{time.strftime('%Y%m%d-%H%M%S', time.localtime(start))}"
+
+
+class RunFolders:
+    """The runs below a folder. Its methods raise RunError."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    @contextmanager
+    def as_owner(self) -> Iterator[None]:
+        """Act as the folder's owner, to read or write in a run's folder."""
+        try:
+            with acting_as_owner(self.path):
+                yield
+        except OSError as error:
+            where = error.filename or self.path
+            raise RunError(f"{where}: {error.strerror or error}") from error
+
+    def all(self) -> list[Run]:
+        """Return all runs, the latest first."""
+        with self.as_owner():
+            paths = [path for path in self.path.glob("*") if not path.is_symlink()]
+            runs = [Run(path, facts) for path in paths if (facts := _json(path / RUN))]
+        of_faultline = [run for run in runs if "faultline" in run.facts.get("versions", {})]
+        return sorted(of_faultline, key=lambda run: float(run.facts["start"]), reverse=True)
+
+    def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
+        """Return the latest run whose job name `jobs` accepts."""
+        of_cluster = (run for run in self.all() if run.facts["cluster"] == cluster)
+        return next((run for run in of_cluster if jobs(run.facts["name"])), None)
+
+    def find(self, name: str) -> Run:
+        """Return the run of that name or path; "latest" is the run that began last."""
+        runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
+        if not runs:
+            raise RunError(f"no run in {self.path.absolute()} yet: {LEAVES_RUNS}")
+        for run in runs:
+            if folder_name in (run.name, LATEST):
+                return run
+        raise RunError(f"no run {name!r}: {nearest(folder_name, (run.name for run in runs))}")
+
+    def write(self, name: str, files: Mapping[str, str | bytes]) -> Path:
+        """Write files into the run's folder, in this order."""
+        path = self.path / name
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+        with self.as_owner():  # an existing folder may have another owner
+            path.mkdir(exist_ok=True)
+            for file, content in files.items():
+                unfinished = path / f".{file}.{os.getpid()}"
+                unfinished.write_bytes(content.encode() if isinstance(content, str) else content)
+                unfinished.replace(path / file)
+        return path
+
+    def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
+        """Write the folder of a run with these files and facts, then `prune`. Return its path."""
+        name = folder_name(facts["name"], facts["start"])
+        path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
+        self.prune(path, keep)
+        return path
+
+    def remove(self, run: Run) -> None:
+        with self.as_owner():
+            shutil.rmtree(run.path)
+        self.prune()
+
+    @contextmanager
+    def holding(self, keep: int) -> Iterator[None]:
+        """Prune now, and let no process prune during the block: a command's runs outlast it."""
+        with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+        self.prune(keep=keep)
+        with self._lock(fcntl.LOCK_SH):
+            yield
+
+    @contextmanager
+    def _lock(self, kind: int) -> Iterator[bool]:
+        """Yield False if another holds the folder. A file system without locks has no holders."""
+        with self.as_owner():
+            folder = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            is_free = True
+            try:
+                fcntl.flock(folder, kind)
+            except OSError as error:
+                is_free = not isinstance(error, BlockingIOError)
+            yield is_free
+        finally:
+            os.close(folder)
+
+    def prune(self, written: Path | None = None, keep: int = 0) -> None:
+        """Remove all but the latest `keep` runs; 0 keeps all. Never remove the run just `written`,
+        an invalid one, or any while a command is `holding` them.
+
+        Then link `latest` to the latest of the rest.
+        """
+        runs = self.all()
+        link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
+        with self._lock(fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free, self.as_owner():
+            old = [run for run in runs if run.path != written][keep - 1 :] if keep else []
+            old = [run for run in old if is_free and run.verdict != "invalid"]
+            remaining = [run for run in runs if run not in old]
+            for run in old:
+                shutil.rmtree(run.path)
+            if link.exists() and not link.is_symlink():
+                return  # a file of the user's has this name
+            if remaining:
+                new_link.symlink_to(remaining[0].name)
+                new_link.replace(link)
+            else:
+                link.unlink(missing_ok=True)
+
+
+def _json(path: Path) -> dict[str, Any] | None:
+    """Return the JSON object in a file; None if there is no file, or no object in it."""
+    try:
+        content = json.loads(path.read_text())
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return None
+    return content if isinstance(content, dict) else None

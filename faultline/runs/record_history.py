@@ -1,0 +1,196 @@
+"""Judge a history, and keep it as a run with the faults of its time."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from heapq import nlargest
+from pathlib import Path
+from typing import Any, TypedDict, cast
+
+from faultline.faults.recorded_faults import history
+from faultline.history.judges import judge
+from faultline.history.operation import OK, Operation, read
+from faultline.history.verdict import Verdict
+from faultline.jobs.progress.recording import csv_text
+from faultline.runs.events import Event, event, of_fault
+from faultline.runs.folder import HISTORY, VERDICT, RunFolders
+from faultline.runs.seconds import PERCENTILES, percentiles
+from provision.build.cache import version
+from provision.connect.hosts import Hosts, divided
+from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener, Result
+from provision.user_files.text_file import read_text
+
+Row = dict[str, float | None]
+#: An operation that took more seconds is an event, if it is among the SHOWN longest.
+LONG_SECONDS, SHOWN = 0.2, 20
+#: A fault that began this many seconds after the last operation belongs to another test.
+LATER_SECONDS = 60.0
+#: Most rows of samples.csv, and most clients whose lost writes have a lane of their own.
+ROWS, LANES = 3600, 8
+
+
+class Recorded(TypedDict):
+    """``missing``: {host: why its faults are not in the run}."""
+
+    run: str
+    missing: dict[str, str]
+    verdict: str
+    reason: str
+    witness: list[dict[str, Any]]
+    evidence: dict[str, Any]
+
+
+def record_history(
+    inventory: Inventory, file: Path, listener: Listener, logs: Path | None = None
+) -> Result[Recorded]:
+    """Return the verdict, which fails nothing."""
+    operations, texts = _operations(file), _logs(logs) if logs else {}
+    start, end = _span(operations)
+    with Hosts(inventory) as hosts:
+        found, failed = divided(
+            hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
+        )
+    missing = {host: str(error) for host, error in failed.items()}
+    later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
+    faults = [one for one in later if one["began"] <= end] or later  # else all came too late
+    gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
+    names = {host.name for host in inventory.hosts}  # `cluster.clients` calls its own h1, or h1.2
+    clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
+    verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
+    path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
+    for host, reason in missing.items():
+        listener.warn(f"the faults of {host} are missing: {reason}")
+    answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
+    return Result(answer, [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"])
+
+
+def keep_history(
+    inventory: Inventory,
+    name: str,
+    operations: Sequence[Operation],
+    verdict: Verdict,
+    logs: Mapping[str, str],
+    missing: Mapping[str, str] | None = None,
+) -> Path:
+    """Write a run with the faults that the verdict knows, and return its folder. Raises RunError.
+
+    ``logs``: {file name: text}. ``missing``: {host: why its faults are not known}.
+    """
+    start, end = _span(operations)
+    events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
+    events += [of_fault(dict(one), end) for one in verdict.given.faults if one["began"] <= end]
+    events.sort(key=lambda event: float(event["at"]))
+    facts = {
+        "name": name,
+        "kind": "history",
+        "start": start,
+        "end": end,
+        "ended": True,
+        "inputs": len(operations),
+        "cluster": inventory.cluster.name,
+        "hosts": {host.name: host.address for host in inventory.hosts},
+        "missing": missing or {},
+        "given": vars(verdict.given),
+        "versions": {"faultline": version()},
+    }
+    files = {
+        **logs,
+        HISTORY: "".join(f"{operation.line()}\n" for operation in operations),
+        "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in events),
+        "samples.csv": csv_text([*seconds(operations, start, end, verdict.lost)]),
+        VERDICT: json.dumps(verdict.as_json(), indent=1),
+    }
+    return RunFolders(inventory.runs.folder).add(facts, files, inventory.runs.keep)
+
+
+def _span(operations: Sequence[Operation]) -> tuple[float, float]:
+    start = min((operation.began for operation in operations), default=time.time())
+    return start, max((operation.ended for operation in operations), default=start)
+
+
+def _logs(folder: Path) -> dict[str, str]:
+    """Read a folder's files that end in .log. Raises UsageError."""
+    try:
+        files = [path for path in folder.iterdir() if path.suffix == ".log"]
+        return {path.name: path.read_text(errors="replace") for path in files}
+    except OSError as error:
+        raise UsageError(f"--logs {error.filename}: {error.strerror}") from None
+
+
+def _operations(file: Path) -> list[Operation]:
+    """Read a file. Raises UsageError."""
+    try:
+        operations = read(read_text(file), str(file), strict=True)
+    except OSError as error:
+        raise UsageError(f"{file}: {error.strerror}") from None
+    if not operations:
+        raise UsageError(f"{file} has no operation")
+    return operations
+
+
+def seconds(
+    operations: Sequence[Operation], start: float, end: float, lost: Sequence[Operation] = ()
+) -> Iterator[Row]:
+    """Yield the rows of samples.csv, which are equally long: about a second, or 1/ROWS of the time.
+
+    Each has its end, the rates of operations that ended with and without an answer, the rate of
+    acknowledgements that were ``lost`` later, and the latencies.
+    """
+    number = min(ROWS, max(1, round(end - start)))
+    length = max(0.001, (end - start) / number)
+
+    def row_of(operation: Operation) -> int:
+        return min(number - 1, int((operation.ended - start) / length))
+
+    losses = Counter(map(row_of, lost))
+    ended: list[list[Operation]] = [[] for _ in range(number)]
+    for operation in operations:
+        ended[row_of(operation)].append(operation)
+    for place, found in enumerate(ended, 1):
+        answered = sum(operation.result == OK for operation in found)
+        latencies = Counter(str(int(1e6 * (one.ended - one.began))) for one in found)
+        shares = percentiles(latencies, PERCENTILES.values())
+        yield {
+            "second": place * length,
+            "answered": answered / length,
+            "unanswered": (len(found) - answered) / length,
+            "lost": losses[place - 1] / length,
+            **{f"{name}_ms": share for name, share in zip(PERCENTILES, shares, strict=True)},
+        }
+
+
+def client_events(operations: Sequence[Operation], witness: Sequence[Operation]) -> list[Event]:
+    """Return an event for each operation that took long, and for those that prove an error."""
+    longest = nlargest(SHOWN, operations, key=lambda one: one.ended - one.began)
+    waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
+    return [
+        *(
+            event("clients", "wait", f"{one.kind} {one.of} waits", one.began, one.ended)
+            for one in waits
+        ),
+        *(event(one.process, "witness", str(one), one.began, one.ended) for one in witness),
+    ]
+
+
+def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
+    """Return an event for each stretch of time in which a client's acknowledged writes were lost.
+
+    ``length`` is that of the history in seconds. More than LANES clients share one lane.
+    """
+    is_shared = len({one.process for one in lost}) > LANES
+    stretches: dict[str, list[list[Operation]]] = defaultdict(list)
+    for one in sorted(lost, key=lambda one: one.ended):
+        own = stretches["clients" if is_shared else one.process]
+        if not own or one.began - own[-1][-1].ended > length / SHOWN:
+            own.append([])
+        own[-1].append(one)
+    return [
+        event(lane, "lost", f"{len(ones):,} acknowledged, then lost", ones[0].began, ones[-1].ended)
+        for lane, own in stretches.items()
+        for ones in own
+    ]

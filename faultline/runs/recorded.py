@@ -1,0 +1,103 @@
+"""The data of a run from its hosts: measurements, faults and checkpoints."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from faultline.faults.recorded_faults import history
+from faultline.runs import events
+from faultline.runs.events import Event
+from faultline.runs.seconds import Row, left, rows_since
+from faultline.wc_client.hosts import Cluster, HostError
+from provision.inventory.model import Host
+
+#: Seconds after which a host that does not answer is left out.
+ANSWER_SECONDS = 10.0
+
+
+@dataclass(frozen=True)
+class _HostData:
+    """Rows, faults, checkpoints and repairs recorded by one host."""
+
+    rows: list[Row]
+    faults: list[dict[str, Any]]
+    checkpoints: list[dict[str, Any]]
+    repairs: Sequence[list[Any]] = ()
+
+
+@dataclass(frozen=True)
+class RunData:
+    """The data of a run that began at ``start``, in seconds since the epoch."""
+
+    start: float
+    rows: Mapping[str, list[Row]]
+    """Rows by host, as `seconds.since` returns them."""
+    missing: Mapping[str, str]
+    """Hosts that did not answer, with the reasons."""
+    _host_data: Mapping[str, _HostData]
+
+    @property
+    def end(self) -> float:
+        """The time of the last measurement of any host."""
+        return max([self.start, *(float(rows[-1]["at"]) for rows in self.rows.values())])
+
+    def faults(self, host: str, target: str) -> list[str]:
+        """Return the texts of the faults that hit a process during the run, each once."""
+        during = (fault for fault in self._host_data[host].faults if fault["began"] <= self.end)
+        return list(dict.fromkeys(fault["text"] for fault in during if fault["target"] == target))
+
+    def events(self, end: float) -> list[Event]:
+        """Return the events until `end`, in order (runs/events.py)."""
+        all_events: list[Event] = []
+        for name, data in self._host_data.items():
+            all_events += (
+                events.of_fault(fault, end, left(self.rows, fault["began"]))
+                for fault in data.faults
+            )
+            all_events += (
+                events.of_checkpoint(name, checkpoint) for checkpoint in data.checkpoints
+            )
+            all_events += (events.of_repair(name, *row) for row in data.repairs)
+            all_events += events.of_rows(name, self.rows[name])
+        all_events += events.of_digests(self.rows)
+        during = (e for e in all_events if e["at"] <= end and (e["until"] or e["at"]) >= self.start)
+        return sorted(during, key=lambda event: (event["at"], event["host"]))
+
+
+def ask(cluster: Cluster, job: str, start: float) -> RunData:
+    """Return the data of a run from all hosts that answer."""
+    answers = cluster.on_all(lambda host: _ask(cluster, host, job, start))
+    host_data = {name: answer for name, answer in answers.items() if isinstance(answer, _HostData)}
+    return RunData(
+        start,
+        {name: rows_since(answer.rows, start) for name, answer in host_data.items()},
+        {name: answer.reason for name, answer in answers.items() if isinstance(answer, HostError)},
+        host_data,
+    )
+
+
+def _ask(cluster: Cluster, host: Host, job: str, start: float) -> _HostData:
+    """Return the data of one host. Raises ConnectorError."""
+    inventory, connector = cluster.inventory, cluster.connector(host)
+    folder = inventory.folder(host)
+    faults = history(connector, folder, start)
+    # Read the files of wc/replication/checkpoints.py, wc/core/repairs.py and wc/stream/recorder.py.
+    # `python -m wc` would take ten times as long, while a user waits.
+    read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"
+    checkpoints, *lines = connector.run(
+        f"cd {folder}/jobs && {{ {read}; }} 2>/dev/null || :",
+        user=inventory.worker_user,
+        timeout=ANSWER_SECONDS,
+    ).stdout.split("\n")
+    rows: list[Row] = []
+    repairs: list[list[Any]] = []
+    for line in lines:
+        with suppress(ValueError):  # a file's last line is empty or incomplete
+            (repairs if line.startswith("[") else rows).append(json.loads(line))
+    with suppress(ValueError):  # there is no record, or a power cut has damaged it
+        return _HostData(rows, faults, json.loads(checkpoints), repairs)
+    return _HostData(rows, faults, [], repairs)

@@ -1,0 +1,100 @@
+"""Measure how long a stream takes to recover from each fault. Pure functions.
+
+The latency of a file is known once it is committed, which may be long after the fault: so a second
+is judged by its 99th percentile and by the age of the oldest file in flight, whichever is greater.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from statistics import median
+from typing import Any
+
+from faultline.runs.events import Event
+from provision.reporting.formats import format_duration
+
+#: A stream has recovered when latency stays for QUIET seconds at or below LIMIT times the median of
+#: the BEFORE seconds before the fault.
+BEFORE, QUIET, LIMIT = 10, 3, 3.0
+#: Kinds of events that are consequences, not faults.
+CONSEQUENCES = {
+    *("checkpoint", "takeover", "backpressure", "driver-away"),
+    *("worker-gone", "worker-back", "redis-away", "redis-back", "alike"),
+}
+
+
+def recoveries(
+    table: Sequence[Mapping[str, float | None]], events: Sequence[Event], start: float
+) -> list[dict[str, Any]]:
+    """Return the recovery from each fault.
+
+    "at" and "until" are seconds since the start, "text" describes the fault, "before_ms" and
+    "peak_ms" are latencies as above. "seconds" is the time from the fault's end until the stream
+    had recovered, None if the next fault or the end came first.
+
+    ``table`` is that of `seconds.seconds`. Faults of a kind that follow each other within a second
+    are one. Faults before the first committed file are left out.
+    """
+    latencies = [(float(row["second"] or 0), _latency(row)) for row in table]
+    faults = _faults(events, start)
+    result = []
+    for fault, following in zip(faults, [*faults[1:], None], strict=False):
+        at, until = fault["at"], fault["until"]
+        before = [latency for end, latency in latencies if end <= at][-BEFORE:]
+        after = [
+            (end, latency)
+            for end, latency in latencies
+            if end > at and (following is None or end <= following["at"])
+        ]
+        if not any(before) or not after:
+            continue
+        usual = median(before)
+        slow = [latency > LIMIT * usual for _, latency in after]
+        seconds, judged = None, len(after)
+        for index, (end, _) in enumerate(after):
+            if end > until and not any(slow[index : index + QUIET]):
+                seconds = max(0.0, after[index - 1][0] - until) if index else 0.0
+                judged = index + QUIET
+                break
+        # A later peak is not the fault's: the stream had recovered.
+        peak = max(latency for _, latency in after[:judged])
+        result.append({**fault, "before_ms": usual, "peak_ms": peak, "seconds": seconds})
+    return result
+
+
+def _latency(row: Mapping[str, float | None]) -> float:
+    """Return the latency of a second, in ms."""
+    return max(row["p99_ms"] or 0.0, 1000 * (row["oldest"] or 0.0))
+
+
+def _faults(events: Sequence[Event], start: float) -> list[dict[str, Any]]:
+    faults: list[dict[str, Any]] = []
+    kind, latest = "", 0.0
+    for event in events:
+        if event["kind"] in CONSEQUENCES:
+            continue
+        at, until = event["at"] - start, (event["until"] or event["at"]) - start
+        text = f"{event['host']} {event['text']}"
+        if faults and event["kind"] == kind and at <= latest + 1:
+            faults[-1]["until"] = max(faults[-1]["until"], until)
+            faults[-1]["text"] += f", {text}"
+        else:
+            faults.append({"at": at, "until": until, "text": text})
+        kind, latest = event["kind"], at
+    return faults
+
+
+def line(recovery: Mapping[str, Any]) -> str:
+    """Describe a recovery in one line."""
+    if recovery["peak_ms"] <= LIMIT * recovery["before_ms"]:
+        return f"{recovery['text']}: latency as before, up to {recovery['peak_ms']:,.0f} ms"
+    before, peak = (f"{recovery[key]:,.0f} ms" for key in ("before_ms", "peak_ms"))
+    seconds = recovery["seconds"]
+    after = (
+        "not recovered in this time"
+        if seconds is None
+        else "recovered within a second"  # a row is a second
+        if seconds < 1
+        else f"recovered after {format_duration(seconds)}"
+    )
+    return f"{recovery['text']}: latency up to {peak} ({before} before), {after}"

@@ -1,0 +1,221 @@
+"""Lead all clients through their stages, and keep their run."""
+
+from __future__ import annotations
+
+import inspect
+import io
+import marshal
+import os
+import pickle
+import re
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from types import CodeType, ModuleType
+
+import cloudpickle  # type: ignore[import-untyped]
+
+from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.operation import read
+from faultline.history.recording import LOG, History, NoAnswer, clock, wall_clock
+from faultline.history.surroundings import Surroundings
+from faultline.tasks.command import Error
+from faultline.testing.clients.handle import ENDED, POLL_SECONDS, Client
+from faultline.testing.clients.process import AT_LOOP, LEFT_LOOP, ONE_ROUND, Host, Shared
+from provision.connect.factory import connect_from_outside
+from provision.host.programs import view
+from provision.inventory.model import Inventory
+from provision.reporting.exit_codes import CommandError
+
+#: Least seconds that clients have to come to their loops.
+START_SECONDS = 60.0
+#: Last lines of a program's log that a run keeps.
+KEPT_LINES = 10_000
+
+
+class ClientError(Error):
+    """A client has failed; the message has its traceback."""
+
+
+class Clients(History):
+    """The history of a block's clients. After the block, ``run`` is the folder that keeps it."""
+
+    run: Path | None = None
+
+    def __init__(self, cluster: CoreCluster, names: Collection[str], no_answer: NoAnswer) -> None:
+        super().__init__(no_answer=no_answer)
+        self._surroundings, self._clients = surroundings(cluster), names
+
+    def _end_running(self, client: str) -> None:
+        self._journal.end_running(f"{client}:", self.now(), "its client was ended")
+
+
+def surroundings(cluster: CoreCluster) -> Surroundings:
+    """Return surroundings that ask a cluster for its faults."""
+    return Surroundings(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
+
+
+@contextmanager
+def clients(
+    cluster: CoreCluster,
+    inventory: Inventory,
+    function: Callable[..., object],
+    places: Mapping[str, str],
+    no_answer: NoAnswer,
+    rate: float,
+    timeout: float,
+) -> Iterator[Clients]:
+    """Run clients for the length of the block, and keep their run. ``places``: {client: host}."""
+    __tracebackhide__ = True
+    history = Clients(cluster, places, no_answer)
+    addresses = {host.name: host.address for host in inventory.hosts}
+    modules = {
+        name: vars(module).get("__file__")
+        for name, module in sys.modules.copy().items()
+        if type(module) is ModuleType
+    }
+    shared = Shared(
+        _pickled(function, no_answer),
+        rate,
+        history._journal.descriptor,
+        history._zero,
+        os.getcwd(),
+        sys.path,
+        modules,
+    )
+    running: list[Client] = []
+    with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+        try:
+            with ExitStack() as ends:
+                for name, host in places.items():
+                    running.append(client := Client(name, Path(folder), history._end_running))
+                    ends.callback(client.end)
+                    client.start(
+                        _enter(inventory, host), Host(host, addresses[host], addresses), shared
+                    )
+                _begin(running, timeout)
+                yield history
+                _finish(running, timeout)
+        except Exception as error:
+            for client in running:
+                if not isinstance(error, ClientError) and (failure := client.failure()):
+                    error.add_note(failure)
+            raise
+        finally:
+            if not isinstance(sys.exception(), KeyboardInterrupt):
+                history.run = _keep(cluster, inventory, history, _name(function), Path(folder))
+            if history.run and Surroundings.present:
+                Surroundings.present.runs.append(history.run)
+    recorded = {one.process.partition("/")[0] for one in read(history.lines())}
+    if idle := [name for name in places if name not in recorded]:
+        raise Error(f"no operation of {', '.join(idle)} is in the history: choose others by hosts=")
+
+
+def _enter(inventory: Inventory, name: str) -> list[str]:
+    """Return the words before a command on a host, as for `fab exec`. Raises Error."""
+    host = inventory.host(name)
+    try:
+        with connect_from_outside(inventory, host) as connector:
+            return [*connector.enter(), *view.for_commands(inventory, host)]
+    except CommandError as error:
+        raise Error(str(error)) from None
+
+
+def _pickled(function: Callable[..., object], no_answer: NoAnswer) -> bytes:
+    __tracebackhide__ = True
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise Error("a client does not yield: it loops over history.values()")
+    try:
+        inspect.signature(function).bind("history", "host")
+    except (TypeError, ValueError):
+        raise Error(f"a client is a function of history and host, not {function!r}") from None
+    try:
+        _Pickler(file := io.BytesIO()).dump((function, no_answer))
+    except (TypeError, pickle.PicklingError) as error:
+        raise Error(
+            f"the client uses something that cannot go to another process ({error}): make"
+            " connections inside its function"
+        ) from None
+    return file.getvalue()
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    def reducer_override(self, value: object) -> object:
+        if isinstance(value, CodeType):  # cloudpickle drops the file's name, which tracebacks need
+            return marshal.loads, (marshal.dumps(value),)
+        return super().reducer_override(value)
+
+
+def _begin(running: Sequence[Client], timeout: float) -> None:
+    """Let the clients begin their loops together, and wait for the first round of each."""
+    __tracebackhide__ = True
+    seconds = max(timeout, START_SECONDS)
+    for client in _late(running, AT_LOOP, seconds):
+        client.end_hanging()
+        raise ClientError(
+            f"client {client.name} has not come to its loop over history.values() in"
+            f" {seconds:g} s:\n{client.output()}"
+        )
+    for client in running:
+        client.next_stage()
+    _late(running, ONE_ROUND, timeout)
+
+
+def _finish(running: Sequence[Client], timeout: float) -> None:
+    """Have the clients leave their loops, and then do the rest. End those that hang."""
+    __tracebackhide__ = True
+    for stage in (LEFT_LOOP, ENDED):
+        for client in running:
+            client.next_stage()
+        for client in _late(running, stage, timeout):
+            client.end_hanging()
+            LOG.warning(
+                "client %s was ended after %g s:\n%s", client.name, timeout, client.output()
+            )
+
+
+def _late(running: Sequence[Client], stage: int, seconds: float) -> list[Client]:
+    """Wait until the clients have reached a stage, and return the others. Raises ClientError."""
+    __tracebackhide__ = True
+    deadline = clock() + seconds
+    while True:
+        late = [client for client in running if client.stage() < stage]
+        for failure in filter(None, map(Client.failure, running)):
+            raise ClientError(failure)
+        if not late or clock() > deadline:
+            return late
+        time.sleep(POLL_SECONDS)
+
+
+def _keep(
+    cluster: CoreCluster, inventory: Inventory, history: History, name: str, folder: Path
+) -> Path | None:
+    """Keep a history as a run, with the folder's logs and the programs', and draw its timeline.
+
+    A failure is only logged: it must not throw the test's verdict away.
+    """
+    if not history.save(file := folder / f"{name}.jsonl").stat().st_size:
+        return None
+    for host in inventory.hosts:
+        for program in inventory.programs_of(host):
+            try:
+                log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
+                lines = log["lines"]
+            except Error as error:
+                lines = [f"the log is missing: {error}"]
+            Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
+    try:
+        run = cluster.record_history(file, logs=folder)["run"]
+        return Path(cluster.timeline(run=run)["html"]).parent
+    except Error as error:
+        LOG.warning("the clients' run is not complete: %s", error)
+        return None
+
+
+def _name(function: object) -> str:
+    """Return the name of the test that runs, or else that of the function."""
+    test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
+    return (test[1] if test else str(getattr(function, "__name__", "clients")).strip("<>"))[:60]

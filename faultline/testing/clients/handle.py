@@ -1,0 +1,108 @@
+"""Start one client's process, follow its stages, and end it."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from faultline.history.recording import clock
+from faultline.testing.clients.process import LEFT_LOOP, Host, Shared
+from provision.build.cache import PACKAGES
+from provision.connect.unnamed_file import unnamed_file
+
+START = (
+    f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
+    " from faultline.testing.clients.process import main; main()"
+)
+#: The stage that a client reaches only by its end.
+ENDED = LEFT_LOOP + 1
+#: Seconds between two looks at a client, and most that it has to write its stack.
+POLL_SECONDS, STACK_SECONDS = 0.01, 5.0
+#: Last lines of a client's output that an error shows.
+SHOWN_LINES = 40
+
+
+class Client:
+    """One client's process, and the stage that it has reached. ``on_kill`` gets its name."""
+
+    def __init__(self, name: str, logs: Path, on_kill: Callable[[str], None]) -> None:
+        self.name, self._on_kill, self._log = name, on_kill, logs / f"client-{name}.log"
+        self._control, self._theirs = socket.socketpair()
+        self._control.setblocking(False)
+        self._process: subprocess.Popen[bytes] | None = None
+        self._stage, self._was_ended = 0, False
+
+    def start(self, enter: Sequence[str], host: Host, shared: Shared) -> None:
+        request = pickle.dumps((self.name, host, self._theirs.fileno(), shared))
+        with self._theirs, unnamed_file(request) as source, self._log.open("ab") as log:
+            self._process = subprocess.Popen(
+                [*enter, sys.executable, "-Puc", START],
+                # No proxy is in a host's network, and none leads there.
+                env={k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")},
+                stdin=source,
+                stdout=log,
+                stderr=log,
+                pass_fds=[shared.journal, self._theirs.fileno()],
+                start_new_session=True,
+            )
+
+    def next_stage(self) -> None:
+        with suppress(OSError):  # it has ended
+            self._control.send(b".", socket.MSG_NOSIGNAL)
+
+    def stage(self) -> int:
+        with suppress(OSError):
+            self._stage += len(self._control.recv(ENDED))
+        return ENDED if self._code() is not None else self._stage
+
+    def _code(self) -> int | None:
+        """Return the exit code, but leave the process a zombie, whose group nobody else can get."""
+        if self._process is None or self._process.returncode is not None:
+            return self._process.returncode if self._process else 0
+        end = os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        return end and (end.si_status if end.si_code == os.CLD_EXITED else -end.si_status)
+
+    def failure(self) -> str:
+        """Return why the client has failed by itself, with its last output; "" if it has not."""
+        if self._was_ended or not (code := self._code()):
+            return ""
+        how = f"was ended by {signal.Signals(-code).name}" if code < 0 else "failed"
+        return f"client {self.name} {how}:\n{self.output()}"
+
+    def output(self) -> str:
+        with self._log.open("rb") as log:
+            log.seek(max(0, self._log.stat().st_size - (1 << 16)))
+            lines = log.read().decode(errors="replace").splitlines()
+        return "\n".join(lines[-SHOWN_LINES:])
+
+    def end_hanging(self) -> None:
+        """End the client, after it has written where it hangs into its log."""
+        deadline = clock() + STACK_SECONDS
+        self._signal(signal.SIGURG)
+        while clock() < deadline and not self.output().endswith("in <module>"):
+            time.sleep(POLL_SECONDS)
+        self.end()
+
+    def end(self) -> None:
+        """End the client and its children."""
+        if self._process and self._process.returncode is None:
+            self._was_ended = self._code() is None
+            self._signal(signal.SIGKILL)
+            self._process.wait()
+            if self._was_ended:
+                self._on_kill(self.name)
+        self._control.close()
+        self._theirs.close()
+
+    def _signal(self, number: int) -> None:
+        if self._process:
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, number)

@@ -1,0 +1,205 @@
+"""The clusters of a pytest session, and the report about one after a failed test."""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
+from fcntl import LOCK_EX, LOCK_NB, flock
+from math import inf
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from faultline.api import Cluster
+from faultline.dispatch.temporary_cluster import destroy
+from faultline.faults.past_faults import exit_lines, lines
+from faultline.history.recording import LOG, wall_clock
+from faultline.history.surroundings import Surroundings
+from faultline.history.verdict import Verdict
+from faultline.tasks.command import Error
+from faultline.testing.clients.block import surroundings
+from faultline.testing.host_network import guarded
+from provision import own_namespaces
+from provision.connect.factory import abilities
+from provision.connect.placement import astray
+from provision.inventory.model import Inventory
+from provision.named_inventory import open_inventory
+from provision.reporting.exit_codes import CommandError
+
+#: Last lines of each program's log that a report has.
+LOG_LINES = 20
+#: `faults` counts back from its own start, which is at most this many seconds later.
+MARGIN_SECONDS = 60
+
+
+class SessionCluster:
+    def __init__(self, inventory: Inventory) -> None:
+        self.cluster = Cluster(inventory.path)
+        self._inventory = inventory
+        self._began = wall_clock()
+        self._verdicts: list[Verdict] = []
+        self._surroundings = surroundings(self.cluster)
+
+    def note_refusal(self, reason: str) -> None:
+        """Note that a connection from outside the hosts was refused."""
+        self._surroundings.refused.append((wall_clock(), reason))
+
+    @contextmanager
+    def test(self) -> Iterator[Cluster]:
+        """End all faults, and start the user's own programs anew. Keep verdicts for the report."""
+        self._began = wall_clock()
+        self._verdicts, self._surroundings = [], surroundings(self.cluster)
+        with plain_errors():
+            self.cluster.heal(all=True)
+            if self._inventory.programs:
+                self.cluster.restart(empty=True)
+            if self._inventory.cluster.counting:
+                self.cluster.wait_ready()
+        self._began = wall_clock()
+        LOG.addFilter(self._keep)
+        Surroundings.present = self._surroundings
+        try:
+            yield self.cluster
+        finally:
+            Surroundings.present = None
+            LOG.removeFilter(self._keep)
+
+    def exits(self) -> list[str]:
+        """Describe the exits of programs since the test's begin that no fault caused."""
+        if not self._inventory.programs:
+            return []
+        return exit_lines(self._past()["exits"], self._seconds)
+
+    def _past(self) -> dict[str, Any]:
+        """Return the faults and exits since the test's begin, and why some are not known."""
+        last = wall_clock() - self._began + MARGIN_SECONDS
+        past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
+        return {
+            "errors": past["errors"]
+            if "errors" in past
+            else {"all hosts": past["error"]["message"]},
+            "faults": [f for f in past.get("faults", ()) if (f["ended"] or inf) >= self._began],
+            "exits": [one for one in past.get("exits", ()) if one["at"] >= self._began],
+        }
+
+    def _seconds(self, at: float) -> str:
+        return f"{at - self._began:.3f} s"
+
+    def _keep(self, record: logging.LogRecord) -> bool:
+        """Keep verdicts, and return False so that nobody else logs what the report shows."""
+        verdicts = [one for one in record.args or () if isinstance(one, Verdict)]
+        self._verdicts += verdicts
+        return not verdicts
+
+    def report(self) -> Iterator[tuple[str, str]]:
+        """Yield the title and text of each part of the report: verdicts, faults, and the programs'
+        logs. Its times count from the test's begin."""
+        for verdict in self._verdicts:
+            yield "verdict, with times since the test's begin", verdict.text(self._began)
+        try:
+            past = self._past()
+            texts = lines(past["faults"], self._seconds)
+            texts += exit_lines(past["exits"], self._seconds)
+            texts += [f"not known for {name}: {why}" for name, why in past["errors"].items()]
+            yield "faults since the test's begin", "\n".join(texts) or "none"
+            for run in self._surroundings.runs:
+                yield "history, logs and timeline", str(run)
+            for host in self._inventory.hosts:
+                for program in self._inventory.programs_of(host):
+                    log = self.cluster.logs(host=host.name, process=program.name, lines=LOG_LINES)
+                    yield (
+                        f"log of {program.name} on {host.name}",
+                        "\n".join(log["lines"]) or "empty",
+                    )
+        except Error as error:
+            yield "the cluster does not answer", str(error)
+
+
+@contextmanager
+def plain_errors() -> Iterator[None]:
+    """Have pytest show the message of an expected error, without a traceback."""
+    try:
+        yield
+    except CommandError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+@contextmanager
+def session_cluster(path: Path | None) -> Iterator[SessionCluster]:
+    """Provision the cluster of an inventory, by default of the one that `fab` takes. Destroy it at
+    the end, unless it was there before. Raises CommandError."""
+    inventory = open_inventory(str(path) if path else None, reaches_hosts=False)
+    with inventory.path.open() as file:
+        try:
+            flock(file, LOCK_EX | LOCK_NB)
+        except BlockingIOError:
+            raise Error(
+                f"{inventory.path}: another pytest process uses its cluster. With pytest-xdist,"
+                " keep these tests in one process: pytest --dist loadgroup"
+            ) from None
+        session = SessionCluster(inventory)
+        stays = _exists(session.cluster, inventory)
+        kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+        if kills:  # `timeout 600 pytest` sends it: end as after Ctrl-C
+            signal.signal(signal.SIGTERM, signal.default_int_handler)
+        reasons = _outside(inventory)
+        try:
+            session.cluster.provision()
+            with guarded(reasons, session.note_refusal) if reasons else nullcontext():
+                yield session
+        finally:
+            if not stays:
+                destroy(inventory.path, inventory.cluster.name)
+            if kills:
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def _outside(inventory: Inventory) -> dict[str, str]:
+    """Return the hosts' addresses that lead off this machine, each with what to do."""
+    if not abilities(inventory).has_namespace:
+        return {address: astray(inventory, address) for address in inventory.cluster.written}
+    return {
+        address: f"{address} is {name}: connect in `with cluster.inside({name!r}):`"
+        " or by cluster.clients()"
+        for name, address in ((host.name, host.address) for host in inventory.hosts)
+    }
+
+
+def _exists(cluster: Cluster, inventory: Inventory) -> bool:
+    """Return True if a host runs, or has data on this machine, as after a reboot."""
+    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
+    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
+        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
+    hosts = cluster.run("status", codes=(0, 1, 2)).get("hosts", {})
+    return folder.exists() or any(host["processes"] for host in hosts.values())
+
+
+class Clusters:
+    """The clusters of a session. One runs at a time, as two inventories may have one name."""
+
+    def __init__(self) -> None:
+        self._stack = ExitStack()
+        self._path: Path | None = None
+        self._session: SessionCluster | BaseException | None = None
+
+    def of(self, path: Path | None) -> SessionCluster:
+        """Return the cluster of an inventory. If it cannot be made, each of its tests fails."""
+        if self._session is None or path != self._path:
+            self.close()
+            self._path = path
+            try:
+                with plain_errors():
+                    self._session = self._stack.enter_context(session_cluster(path))
+            except pytest.fail.Exception as error:
+                self._session = error
+        if isinstance(self._session, BaseException):
+            raise self._session
+        return self._session
+
+    def close(self) -> None:
+        self._session = None
+        self._stack.close()

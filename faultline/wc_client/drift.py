@@ -1,0 +1,64 @@
+"""The drift between a job's replicas: which splits each one misses, and who has mended that."""
+
+from __future__ import annotations
+
+import base64
+import zlib
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+
+from faultline.wc_client.hosts import Answer
+from provision.reporting.formats import plural
+from wc.core.records import JobFacts
+
+
+def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
+    """Return how many splits each replica lacks that another has, from the hosts' facts of a job.
+
+    Hosts of an earlier version do not tell their dots, and are left out.
+    """
+    jobs = {host: job for host, job in jobs.items() if "dots" in job}
+    anywhere: dict[str, int] = defaultdict(int)
+    for job in jobs.values():
+        # A commit that is under way is in no earlier reading.
+        for origin, dots in (job.get("earlier_dots") or job["dots"]).items():
+            anywhere[origin] |= _bits(dots)
+    return {
+        host: sum((anywhere[o] & ~_bits(dots)).bit_count() for o, dots in job["dots"].items())
+        for host, job in jobs.items()
+    }
+
+
+def _bits(packed: str) -> int:
+    return int.from_bytes(zlib.decompress(base64.b64decode(packed)), "little")
+
+
+def missing_text(splits: Mapping[str, int]) -> str:
+    """Return `h1 misses 3 splits, h2 misses 1`; "" if none is missing."""
+    behind = [(host, number) for host, number in splits.items() if number]
+    first = [f"{host} misses {plural(number, 'split')}" for host, number in behind[:1]]
+    return ", ".join(first + [f"{host} misses {number:,}" for host, number in behind[1:]])
+
+
+def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
+    """Return {"host", "process", "action", "replica", "splits"} (wc/core/repairs.py), from each
+    host's facts or outcome of a job."""
+    return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]
+
+
+def repair_texts(rows: Sequence[Answer]) -> list[str]:
+    """Say who adopted or copied what, in one text for each process and action."""
+    done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    for row in rows:
+        names = {"read-repair": "read repair", "repair": "background repair", "import": "import"}
+        who = names.get(row["process"], f"{row['host']} {row['process']}")
+        done[row["action"], who][row["replica"]] += row["splits"]
+    texts = []
+    for (action, who), splits in sorted(done.items()):
+        if action == "adopted":
+            texts.append(f"{who} adopted the splits of {', '.join(sorted(splits))}")
+        else:
+            (host, number), *others = sorted(splits.items())
+            more = "".join(f", {number:,} to {host}" for host, number in others)
+            texts.append(f"{who} copied {plural(number, 'split')} to {host}{more}")
+    return texts

@@ -1,0 +1,154 @@
+"""Run `python -m wc ...` on the hosts of a cluster, and read the answers, which are JSON.
+
+Jobs live on the hosts. The programs run as the workers' user; the controller needs no connection
+to Redis and holds no password.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from faultline.wc_client import local_command
+from faultline.wc_client.local_command import NoServer
+from provision.connect.contract import CommandFailed, ConnectorError, missing_host
+from provision.connect.hosts import Hosts
+from provision.host.layout import FORMAT
+from provision.inventory.model import Host, Inventory
+from provision.named_inventory import require_counting
+
+if TYPE_CHECKING:  # slow to import
+    from wc.jobs.spec import JobSpec
+
+#: An answer of a host that has no record in wc/core/records.py.
+Answer = dict[str, Any]
+T = TypeVar("T")
+
+#: Timeout of an ordinary answer in seconds. Commands that may take long, such as a recount, have
+#: none.
+ANSWER_SECONDS = 120.0
+
+
+class HostError(ConnectorError):
+    """A host is unreachable or refused a command; the message names the host and the reason."""
+
+    def __init__(self, host: str, reason: object) -> None:
+        self.host, self.reason = host, str(reason).removeprefix(f"{host}: ")
+        super().__init__(f"{host}: {self.reason}")
+
+
+class Cluster(Hosts):
+    """The hosts of a cluster, with methods that run `python -m wc` commands there.
+
+    Raises UsageError if the cluster does not count, unless it `may_only_run`.
+    """
+
+    def __init__(self, inventory: Inventory, *, may_only_run: bool = False) -> None:
+        if not may_only_run:
+            require_counting(inventory)
+        super().__init__(inventory)
+
+    def ask(
+        self,
+        host: Host,
+        *words: str,
+        stdin: str | None = None,
+        timeout: float | None = ANSWER_SECONDS,
+    ) -> Any:
+        """Return the answer of ``python -m wc WORDS`` on one host. Raises HostError.
+
+        The command runs as the workers' user. `timeout` is in seconds.
+        """
+        connector = self.connector(host)
+        try:
+            try:
+                result = local_command.run(self.inventory, connector, [*words], stdin, timeout)
+            except NoServer:
+                result = connector.run(
+                    self._command(host, *words),
+                    user=self.inventory.worker_user,
+                    stdin=stdin,
+                    check=False,
+                    timeout=timeout,
+                )
+        except ConnectorError as error:
+            raise HostError(host.name, error) from error
+        if result.exit_code != 0:
+            raise HostError(host.name, failure_reason(result.stderr, result.exit_code))
+        return json.loads(result.stdout.splitlines()[-1])
+
+    def stream(self, host: Host, *words: str) -> Iterator[Answer]:
+        """Yield the answers of a command that gives many, as they arrive. Raises HostError."""
+        connector = self.connector(host)
+
+        def lines() -> Iterator[str]:
+            try:
+                yield from local_command.stream(self.inventory, connector, [*words])
+            except NoServer:
+                command = self._command(host, *words)
+                yield from connector.stream(command, user=self.inventory.worker_user)
+
+        try:
+            for line in lines():
+                if line.startswith("{"):
+                    yield json.loads(line)
+        except CommandFailed as error:
+            # The last line of the program is the reason; leave out its command line.
+            reason = failure_reason(error.result.stderr, error.result.exit_code)
+            raise HostError(host.name, reason) from error
+        except ConnectorError as error:
+            raise HostError(host.name, error) from error
+
+    def on_all(
+        self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
+    ) -> dict[str, T | HostError]:
+        """Call `work(host)` for these hosts, or all; return results by name, in order.
+
+        The result of a host with a ConnectorError is a HostError. Raises any other exception.
+        """
+        results: dict[str, T | HostError] = {}
+        for name, result in self.each(work, hosts).items():
+            if not isinstance(result, Exception):
+                results[name] = result
+            elif isinstance(result, ConnectorError):
+                results[name] = result if isinstance(result, HostError) else HostError(name, result)
+            else:
+                raise result
+        return results
+
+    def origins(self, spec: JobSpec) -> list[Host]:
+        """Return a job's origins, without hosts that were removed from the inventory."""
+        by_name = {host.name: host for host in self.inventory.hosts}
+        return [by_name[name] for name in spec.origins if name in by_name]
+
+    def first(self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None) -> T:
+        """Ask hosts in turn for a first answer. Raises the first HostError if none gives one."""
+        failed: HostError | None = None
+        for host in self.inventory.hosts if hosts is None else hosts:
+            try:
+                return work(host)
+            except HostError as error:
+                failed = failed or error
+        assert failed is not None  # an inventory has hosts  # noqa: S101
+        raise failed
+
+    def _command(self, host: Host, *words: str) -> str:
+        folder = self.inventory.folder(host)
+        program = [f"{folder}/env/bin/python", "-m", "wc", words[0]]
+        line = shlex.join([*program, "--config", f"{folder}/etc/wc.json", *words[1:]])
+        return f"FAULTLINE_FORMAT={FORMAT} {line}"
+
+
+def failure_reason(stderr: str, exit_code: int) -> str:
+    """Return why a program on a host failed, with the remedy if one is known."""
+    text = stderr.strip()
+    if remedy := missing_host(text):
+        return remedy
+    if exit_code == 2 and text.startswith("usage: python -m wc"):
+        problem = text.splitlines()[-1].partition("error: ")[2].partition(" (choose from")[0]
+        return f"its version is not that of this controller ({problem}): run `fab provision`"
+    if text.startswith("Traceback"):
+        return text.splitlines()[-1]
+    return text or f"exit code {exit_code} without a message"

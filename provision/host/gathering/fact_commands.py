@@ -1,0 +1,236 @@
+"""The facts that are gathered from each host, with the shell commands that print them."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from pathlib import Path
+
+from provision import system_programs
+from provision.connect.factory import abilities
+from provision.connect.placement import MARK
+from provision.host import server_commands
+from provision.host.exposure import exposed_script
+from provision.host.gathering import facts
+from provision.host.gathering.facts import Fact
+from provision.host.layout import ON_DISK, ROSTER
+from provision.host.programs.readiness import ready_command
+from provision.inventory.model import Host, Inventory
+
+#: A program that hosts run, with supervisord's socket as its argument.
+PROCESS_INFO = Path(__file__).parent / "supervisord" / "process_info.py"
+#: Prints the machine's memory and its control group's limit (cgroup v2, v1), in bytes.
+MEMORY = (
+    "while read -r key kib _; do [ $key = MemTotal: ] && echo $((kib * 1024)); done </proc/meminfo;"
+    " cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
+)
+# A folder is ours if root owns it, and it has a mark, is empty, or has files of a version without
+# marks.
+OURS = f"""
+ours() {{
+    [ "$(stat -c %u "$1")" = "$(id -u)" ] || return 1
+    [ -e "$1/{MARK}" ] || [ -z "$(ls -A "$1")" ] \\
+        || grep -qs 'by .fab provision. for host .* of cluster' \\
+            "$1"/etc/supervisord.conf "$1"/*/etc/supervisord.conf \\
+        || ls "$1"/env/*/.complete >/dev/null 2>&1
+}}
+"""
+# Redis' log message once it has read its saved data.
+LOADED = "Ready to accept connections"
+# Redis' log messages when it ends because it cannot read its saved data.
+DAMAGED = (
+    "-e 'Wrong signature' -e 'RDB ERROR DETECTED' -e 'Internal error in RDB'"
+    " -e 'reading the append only file' -e 'Unable to obtain the AOF file'"
+    " -e 'AOF MANIFEST FILE ERROR'"
+)
+
+
+def needed_programs(inventory: Inventory) -> list[str]:
+    """Return the system programs that the cluster's hosts need."""
+    names = [*system_programs.EVERY]
+    names += system_programs.FIREWALL if abilities(inventory).has_firewall else ()
+    names += system_programs.USERS if inventory.redis_user != "root" else ()
+    names += system_programs.DISKS if inventory.cluster.disk else ()
+    if not inventory.cluster.counting or server_commands.named_server(inventory):
+        names.remove("redis-server")
+    return names
+
+
+def machine_facts(inventory: Inventory) -> list[Fact]:
+    """Return the facts that hosts on one machine share, about the programs that they run."""
+    python, server = server_commands.python(inventory), server_commands.server(inventory)
+    missing = system_programs.missing_script(needed_programs(inventory), python, server)
+    return [
+        # Where root is the only user, it cannot install packages.
+        Fact("may_install", "command -v apt-get" if inventory.redis_user != "root" else ":", bool),
+        Fact("package_manager", system_programs.MANAGER, str.strip),
+        Fact("missing", missing, facts.lines),
+        Fact("server", f"echo {server}", str.strip),
+        Fact("redis", server_commands.version_command(inventory), facts.version),
+        Fact("server_problems", server_commands.problems_script(inventory), facts.lines),
+        Fact("systemd", "[ -d /run/systemd/system ] && echo yes", lambda text: "yes" in text),
+    ]
+
+
+def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list[Fact]:
+    """Return all facts about one host; `managed` are the paths that provisioning controls."""
+    folder = inventory.folder(host)
+    paths = " ".join(shlex.quote(path) for path in managed)
+    python, etc = f"{folder}/env/bin/python", f"{folder}/etc"
+    base, redis = server_commands.python(inventory), inventory.redis
+    sentinel = listeners_script(base, host.address, redis.sentinel_port)
+    owners = "root|root" if inventory.cluster.one_user else "%u|%g"
+    return [
+        *machine_facts(inventory),
+        Fact("python_path", f"echo {base}", str.strip),
+        Fact("python", f"{base} -V", facts.version),
+        Fact("server_version", server_commands.version_command(inventory), facts.product),
+        Fact("is_root", "id -u", lambda text: text.strip() == "0"),
+        Fact("machine", "uname -m", str.strip),
+        Fact("memory", MEMORY, facts.least),
+        Fact(
+            "users",
+            f"for u in {inventory.worker_user} {inventory.redis_user}; do e=$(getent passwd $u) &&"
+            ' echo "$u|$(id -gn $u)|$(id -u $u)|$(echo "$e" | cut -d: -f5)"; done',
+            facts.users,
+        ),
+        Fact(
+            "paths",
+            f"find {paths} -maxdepth 0 -printf '%p|%y|%m|{owners}|%l\\n';"
+            f" for f in {paths}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --",
+            facts.paths,
+        ),
+        Fact(
+            "environments",
+            f"for e in {inventory.cluster_folder(host)}/env/*/.complete;"
+            ' do [ -e "$e" ] && basename "$(dirname "$e")"; done',
+            facts.words,
+        ),
+        Fact("unused_environments", unused_script(inventory.cluster_folder(host)), facts.words),
+        Fact(
+            "foreign",
+            foreign_script(inventory.cluster_folder(host), folder),
+            facts.words,
+        ),
+        Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), facts.words),
+        Fact("roster", f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER}", facts.roster),
+        Fact("config", f"cat {etc}/wc.json", facts.library),
+        Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
+        Fact(
+            "redis_users",
+            f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl",
+            facts.words,
+        ),
+        Fact("disk", disk_script(folder), facts.words),
+        Fact("pending", f"ls {folder}/run/pending", facts.words),
+        Fact("listeners", listeners_script(base, host.address, redis.port), facts.listeners),
+        Fact(
+            "sentinel_listeners", sentinel if redis.replication == "wait" else ":", facts.listeners
+        ),
+        Fact(
+            "programs",
+            # If the host's namespace was removed and made again, its programs run in the old one.
+            f'[ "$(readlink /proc/$(cat {folder}/run/supervisord.pid)/ns/net)" ='
+            ' "$(readlink /proc/self/ns/net)" ] &&'
+            f" {base} -I -S -c {shlex.quote(PROCESS_INFO.read_text(encoding='utf-8'))}"
+            f" {folder}/run/supervisor.sock",
+            facts.programs,
+        ),
+        Fact(
+            "damaged",
+            f"{is_damaged(folder)} && echo yes",
+            lambda text: "yes" in text,
+        ),
+        Fact(
+            "library",
+            f"{python} -m {server_commands.admin(inventory)} check --config {etc}/wc.json"
+            + f" --redis-config {etc}/redis.conf" * (not server_commands.is_raft(inventory)),
+            facts.library,
+        ),
+        Fact(
+            "stale_faults",
+            f"{python} -I -m faults.host list --data {folder} --stale",
+            facts.fault_names,
+        ),
+        Fact(
+            "not_ready",
+            ready_command(inventory, host, 0) if inventory.programs_of(host) else ":",
+            facts.library,
+        ),
+    ]
+
+
+def disk_script(folder: str) -> str:
+    """Return a script that prints words about a host's own disk.
+
+    `loop`: the kernel has loop devices. `image`, and its size: there is one. `mounted`: it is.
+    `linked`: it holds all data. Last come the IDs of the power cuts in force.
+    """
+    links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
+    return (
+        f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
+        f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
+        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked;"
+        f" ls {folder}/run/faults | sed -n 's/^\\(power-cut-.*\\)\\.json$/\\1/p'"
+    )
+
+
+def foreign_script(*folders: str) -> str:
+    """Return a script that prints the folders that exist but were not made by provision."""
+    return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
+
+
+def is_damaged(folder: str) -> str:
+    """Return a shell command that succeeds if Redis' last complete start failed on unreadable data.
+
+    A start that is still running proves nothing: supervisord may be trying again. Data that another
+    server wrote are not damaged.
+    """
+    return (
+        f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"
+        f" | grep -e '{LOADED}' {DAMAGED} | tail -n 1 | grep -q {DAMAGED}"
+    )
+
+
+def is_foreign(folder: str) -> str:
+    """Return a shell command that succeeds if Redis cannot read what a newer Redis or Valkey saved.
+
+    Redis takes the first bytes of Valkey's files for damage.
+    """
+    log = f"tail -n 50 {folder}/log/redis.log"
+    saved = f"{folder}/redis/dump.rdb {folder}/redis/appendonlydir/*.rdb"
+    return (
+        f"{{ {log} | grep -q 'handle RDB format version' || {{ {log} | grep -q 'Redis version='"
+        f" && head -qc 6 {saved} 2>/dev/null | grep -q VALKEY; }}; }}"
+    )
+
+
+def redis_failure(folder: str) -> str:
+    """Return a shell command that prints the end of Redis' log, and fails.
+
+    If Redis cannot read its data, it also prints what to do.
+    """
+    return (
+        f"{{ tail -n 5 {folder}/log/redis.log >&2; {is_damaged(folder)} &&"
+        " echo 'what it saved is damaged: run fab provision again, which sets that aside' >&2;"
+        f" {is_foreign(folder)} && echo 'another server saved its data, which this one cannot read:"
+        " name that one in the inventory, [redis] server, or destroy the cluster' >&2; exit 1; }"
+    )
+
+
+def unused_script(cluster_folder: str) -> str:
+    """Return a script that prints the complete environments that no host and no process uses.
+
+    Hosts name theirs by a link, processes on their command line.
+    """
+    return (
+        f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"
+        f" readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e && continue;"
+        " echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q . || basename $e; done"
+    )
+
+
+def listeners_script(python: str, address: str, port: int) -> str:
+    """Return a script that prints `address|process|folder` for each socket in the port's way."""
+    source = Path(__file__).with_name("listeners.py").read_text(encoding="utf-8")
+    return f"{python} -I -S -c {shlex.quote(source)} {address} {port}"

@@ -1,0 +1,120 @@
+"""The user's own programs on a host: their folders, and the scripts that start and check them.
+
+Each has a folder in which it starts and may write. Its files lie there too, unpacked by the
+program's own user (faultline/faults/host/prepare.py): root follows no path through that folder.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping
+
+from provision.build.wheels import Bundle
+from provision.connect.contract import run_as
+from provision.host import operations
+from provision.host.actions import Action, Command
+from provision.host.gathering.facts import Facts
+from provision.host.layout import (
+    check_script,
+    packages_link,
+    program_folder,
+    start_files,
+    state_folder,
+)
+from provision.host.programs import shipped, view
+from provision.host.programs.readiness import NOT_FOUND
+from provision.inventory.command_lines import fill, split
+from provision.inventory.model import Host, Inventory
+from provision.inventory.programs import Program
+
+
+def files(
+    facts: Facts, inventory: Inventory, host: Host, group: str, packages: Mapping[str, Bundle]
+) -> Iterator[Action]:
+    """Set up the folder, the files and the start of each program. `packages`: by its name."""
+    root = inventory.folder(host)
+    for program in inventory.programs_of(host):
+        name, bundle = program.name, packages.get(program.name)
+        link, environments = packages_link(root, name), f"{inventory.cluster_folder(host)}/env"
+        python = f"{environments}/{bundle.name}" if bundle else ""
+        if bundle:
+            # The link is first: another host of this machine removes environments without one.
+            yield from operations.link(facts, link, python)
+            yield from operations.environment(
+                facts, bundle.name, bundle.content, environments, f"{root}/run"
+            )
+        elif link in facts.paths:
+            yield Command(f"remove {link}", f"rm -f {link}")
+        scripts = _Scripts(program, inventory, host, python)
+        folder, (start, archive) = program_folder(root, name), start_files(root, name)
+        yield from operations.directory(facts, os.path.dirname(folder), "root", "root", 0o755)
+        for path in (folder, state_folder(root, name)):
+            yield from operations.directory(facts, path, inventory.worker_user, group, 0o700)
+        words = [word for line in scripts.words.values() for word in line]
+        words += scripts.environment.values()
+        contents = {
+            archive: shipped.archive(name, words, scripts.files, inventory.path.parent, folder),
+            start: scripts.start(archive),
+        }
+        for path, content in contents.items():
+            yield from operations.file(
+                facts, path, content, group=group, mode=0o640, notify=(name,)
+            )
+        if "ready" in scripts.words:
+            path = check_script(root, name)
+            yield from operations.file(facts, path, scripts.check(), group=group, mode=0o640)
+
+
+class _Scripts:
+    """The shell scripts of a program on a host. `words`: those of its command lines, by key.
+
+    `python` is the environment with its packages, or "".
+    """
+
+    def __init__(self, program: Program, inventory: Inventory, host: Host, python: str) -> None:
+        self._python = python
+        self._name, self._root = program.name, inventory.folder(host)
+        self._folder = program_folder(self._root, program.name)
+        self._inventory, self._host = inventory, host
+        everyone = {one.name: one.address for one in inventory.hosts}
+        addresses = {name: everyone[name] for name in program.hosts}
+
+        def filled(text: str) -> str:
+            return fill(text, host.name, addresses, self._folder, everyone)
+
+        lines = program.on(host.name).lines
+        self.words = {key: [*map(filled, split(line))] for key, line in lines.items()}
+        self.files = [filled(path).removeprefix(f"{self._folder}/") for path in program.files]
+        self.environment = {name: filled(value) for name, value in program.environment}
+
+    def start(self, archive: str) -> bytes:
+        prepare = [f"{self._root}/env/bin/python", "-I", "-m", "faults.host.prepare"]
+        prepare += [state_folder(self._root, self._name), archive, *self.words.get("init", ())]
+        return self._file(self._run(self.words["command"], f"{shlex.join(prepare)} || exit 1"))
+
+    def check(self) -> bytes:
+        """Root runs it, and it runs the check as the program's user, with the program's view."""
+        seen = shlex.join(view.for_programs(self._inventory, self._host))
+        script = shlex.quote(self._run(self.words["ready"]))
+        return self._file(f"exec {seen} {run_as(self._inventory.worker_user)}sh -c {script}")
+
+    def _file(self, script: str) -> bytes:
+        owner = f"host {self._host.name} of cluster {self._inventory.cluster.name}"
+        return (
+            f"# Written by `fab provision` for {owner}: it overwrites edits.\n{script}\n".encode()
+        )
+
+    def _run(self, words: list[str], *before: str) -> str:
+        first = shlex.quote(words[0])
+        lines = (
+            f"cd {self._folder} || exit 1",
+            # The last folder has a python3 for machines whose system has none.
+            f"export HOME={self._folder} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
+            *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
+            *[f"export PATH={self._python}/bin:$PATH"] * bool(self._python),
+            *before,
+            f"command -v -- {first} >/dev/null || {{ echo {first}': {NOT_FOUND}' >&2; exit 127; }}",
+            f"exec {shlex.join(words)}",
+        )
+        return "\n".join(lines)

@@ -1,0 +1,88 @@
+"""The one place that turns an operation's progress and result into text, JSON and an exit code."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+
+from provision.reporting.exit_codes import DONE, FAILED, UNKNOWN, Declined, UsageError, exit_code
+from provision.reporting.output import print_json, print_text
+from provision.reporting.result import Listener, Result, Verbatim
+
+AnyResult = Result[Mapping[str, object]]
+
+
+def code_of(result: AnyResult) -> int:
+    """Return the exit code of a result."""
+    if result.passed_on is not None:
+        return result.passed_on
+    return UNKNOWN if result.unknown else FAILED if result.failed else DONE
+
+
+class Printer(Listener):
+    """With ``as_json`` standard output has JSON alone, and progress goes to standard error."""
+
+    def __init__(self, *, as_json: bool = False) -> None:
+        self.out, self.is_person = sys.stderr if as_json else sys.stdout, not as_json
+        self._shown: object = None
+
+    def run(self, operation: Callable[[Listener], AnyResult]) -> int:
+        """Call an operation, print its result or its error, and return the exit code."""
+
+        def shown() -> int:
+            result = operation(self)
+            if result.answer is not self._shown:
+                self.show(result)
+            return code_of(result)
+
+        return exit_code(shown, as_json=not self.is_person)
+
+    def say(self, text: str) -> None:
+        print_text(text, self.out)
+
+    def warn(self, text: str) -> None:
+        print_text(text, sys.stderr)
+
+    def show(self, result: AnyResult) -> None:
+        self._shown = result.answer
+        if not self.is_person:
+            print_json(result.answer)
+            return
+        for part in result.text:
+            if isinstance(part, str):
+                print_text(part, fold=not isinstance(part, Verbatim))
+            else:
+                from rich.console import Console  # noqa: PLC0415 - slow, and only tables need it
+
+                Console(highlight=False).print(part)
+
+    def confirm(self, command: str, question: str) -> None:
+        if not sys.stdin.isatty():
+            raise UsageError(f"{command} asks first, and standard input is no terminal: add --yes")
+        sys.stderr.write(f"{question} [y/N] ")
+        sys.stderr.flush()
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise Declined("Nothing was changed.")
+
+    @contextmanager
+    def activity(self, interval: float = 5.0) -> Iterator[Callable[[str], None]]:
+        """Use standard error. Where that is no terminal, print at most one line every ``interval``
+        seconds, and none for a shorter command; 0 prints all."""
+        out = sys.stderr
+        if out.isatty():
+            from rich.console import Console  # noqa: PLC0415 - as above
+
+            with Console(file=out, highlight=False, markup=False).status("") as live:
+                yield live.update
+            return
+        printed = time.monotonic()
+
+        def show(text: str) -> None:
+            nonlocal printed
+            if time.monotonic() - printed >= interval:
+                printed = time.monotonic()
+                print(text, file=out, flush=True)
+
+        yield show

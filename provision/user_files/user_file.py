@@ -1,0 +1,56 @@
+"""Write a file whose place the user has chosen. Only a regular file is ever replaced.
+
+The content is renamed into place once it is whole. A rename would also replace a link, a device or
+a pipe by a file: so a link is followed, and the others are refused.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import stat
+from contextlib import suppress
+from pathlib import Path
+
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.owner import acting_as_owner
+
+
+def require_regular(path: Path) -> None:
+    """Raise UsageError if the path leads to something that is no regular file."""
+    try:
+        if not stat.S_ISREG(path.stat().st_mode):
+            raise UsageError(f"{path} is a device, pipe, socket or folder: name a regular file")
+    except FileNotFoundError:
+        return
+    except OSError as error:  # such as links in a circle
+        raise UsageError(f"{path}: {error.strerror}") from None
+
+
+def write(path: Path, content: bytes) -> None:
+    """Replace a file durably, and keep its permissions. Raises UsageError, OSError."""
+    require_regular(path)
+    if path.is_symlink():
+        with acting_as_owner(path):  # root must not write where another user's link points
+            write(path.parent / path.readlink(), content)
+        return
+    unfinished = path.with_name(f".faultline-{secrets.token_hex(8)}")
+    try:
+        with unfinished.open("xb") as file:
+            with suppress(FileNotFoundError):
+                os.fchmod(file.fileno(), path.stat().st_mode & 0o777)
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        unfinished.replace(path)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, str(path)) from None
+    finally:
+        with suppress(OSError):
+            unfinished.unlink()
+    # Sync the folder as well: else a power cut may lose the file's name.
+    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)

@@ -1,0 +1,163 @@
+"""Grades from runs that are given: what is stored, and what is written from it."""
+
+from __future__ import annotations
+
+import csv
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from faultline.grader.grades import table
+from faultline.grader.grades.common_failure import common_failure
+from faultline.grader.grades.points import read_points
+from faultline.grader.grades.records import RUNS, Store
+from faultline.grader.grades.settings import GRADES, Settings
+from faultline.grader.grading import GradedRun
+from faultline.grader.intake.submissions import Submission
+from faultline.grader.judge import CORRECT, Result, Verdict
+from faultline.grader.sandbox.task import Outcome
+from provision.reporting.exit_codes import UsageError
+
+SETTINGS = Settings(
+    faults=("none", "crash"),
+    runs=2,
+    seed=1,
+    seconds=60,
+    keep_client=False,
+    all_runs=False,
+)
+#: runs.jsonl, as the released version writes it.
+RELEASED = (
+    '{"settings": "eb9a783e72bceb5b", "submission": "ada", "digest": "1", "reason": ""}\n'
+    '{"settings": "eb9a783e72bceb5b", "run": {"submission": "ada", "fault": "none", "number":'
+    ' 1, "limit": 60, "verdict": {"result": "correct", "wrong": 0, "words": {}, "cause": ""},'
+    ' "outcome": {"ended": "", "seconds": 1.0, "memory": 0, "counts": {}, "complete": false, '
+    '"pending": 0, "unread": 0, "group": true, "claims": 0, "workers": 0, "broken": [], '
+    '"refused": [], "output": "", "at_work": false, "traceback": "", "library_error": "", '
+    '"grader_failed": false}}}\n'
+)
+
+
+def run(
+    name: str, fault: str, number: int, result: Result = "correct", seconds: float = 1
+) -> GradedRun:
+    cause = "" if result == "correct" else "lost"
+    outcome = Outcome("", seconds, traceback="KeyError: ```")
+    verdict = Verdict(result, 1, {"a": (2, 1)}, cause)
+    return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
+
+
+def test_stored_runs_count_again(tmp_path: Path) -> None:
+    ada = Submission("ada", digest="1")
+    # Given a finished submission, and one of whose runs a killed command had written a part
+    store = Store(tmp_path, SETTINGS)
+    for submission in (ada, Submission("ben", digest="1")):
+        store.record(submission)
+        store.add(run(submission.name, "none", 1))
+        store.add(run(submission.name, "none", 2))
+    store.add(run("ada", "crash", 1, "wrong"))
+    with pytest.raises(UsageError, match="another command writes"):
+        Store(tmp_path, SETTINGS)
+    del store
+    with (tmp_path / RUNS).open("a") as file:
+        file.write('{"settings": "')
+    # Expect only the missing runs to be left, and none after a failure
+    store = Store(tmp_path, SETTINGS)
+    assert store.record(ada).complete
+    assert list(store.record(Submission("ben", digest="1")).missing("crash")) == [1, 2]
+    # If ada hands in other files, expect all her runs to be missing
+    assert list(store.record(Submission("ada", digest="2")).missing("crash")) == [1, 2]
+    # If the first files are graded again, expect their last grade to stay until that is done
+    store.begin(ada)
+    assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
+
+
+def test_runs_of_the_released_version(tmp_path: Path) -> None:
+    """Expect them to be shown, and not to count again: they had other packages."""
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
+    assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
+    assert not store.record(Submission("ada", digest="1")).runs
+
+
+def test_a_longer_time_limit_repeats_what_it_may_change(tmp_path: Path) -> None:
+    """Given runs that were correct, wrong, wrong at the time limit, and not judged. If the command
+    is typed again, expect the last to be repeated; with another limit, the one before, too."""
+    given: dict[str, tuple[Result, float]] = {
+        "right": ("correct", 9),
+        "wrong": ("wrong", 9),
+        "late": ("wrong", 60),
+        "slow": ("unknown", 60),
+    }
+    settings = replace(SETTINGS, runs=1)
+    store = Store(tmp_path, settings)
+    for name, (result, seconds) in given.items():
+        store.record(Submission(name))
+        store.add(run(name, "none", 1, result, seconds))
+    for limit, repeated in ((60, ["slow"]), (90, ["late", "slow"])):
+        del store
+        store = Store(tmp_path, replace(settings, seconds=limit))
+        missing = {name: store.record(Submission(name)).missing("none") for name in given}
+        assert [name for name, numbers in missing.items() if numbers] == repeated
+
+
+def test_points_and_feedback(tmp_path: Path) -> None:
+    """Given points for faults. Expect them only for faults that all runs survived, and a sign where
+    nobody knows."""
+    (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
+    points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
+    store = Store(tmp_path, SETTINGS)
+    for name, result in (("ada", "correct"), ("Ada?", "wrong"), ("ada:", "unknown")):
+        store.record(Submission(name, digest="1"))
+        for number in (1, 2):
+            store.add(run(name, "none", number))
+        store.add(run(name, "crash", 1))
+        store.add(run(name, "crash", 2, result))
+    store.record(Submission("nul", reason="no worker.py"))
+    assert table.write(tmp_path, store.shown(), points)
+    assert not table.write(tmp_path, store.shown(), points)
+    with (tmp_path / GRADES).open(encoding="utf-8-sig") as file:
+        rows = {row["submission"]: row for row in csv.DictReader(file)}
+    assert {name: row["points"] for name, row in rows.items()} == {
+        "ada": "7.5", "Ada?": "5", "ada:": "5 + ?", "nul": "?"
+    }  # fmt: skip
+    assert list(rows["ada"]) == [
+        "submission", "result", "none", "crash", "none points", "crash points", "points", "cause",
+        "feedback", "words",
+    ]  # fmt: skip
+    # Files that Windows takes, and of which no two are the same there
+    files = {name: row["feedback"].removeprefix("feedback/") for name, row in rows.items()}
+    assert files == {"Ada?": "Ada_.md", "ada": "ada.md", "ada:": "ada_-2.md", "nul": "_nul.md"}
+    text = (tmp_path / rows["Ada?"]["feedback"]).read_text()
+    for part in ("Points: 5 of 7.5", "**wrong** in run 2", "--faults crash --runs 1 --seed 2"):
+        assert part in text
+    assert "    KeyError: ```" in text
+
+
+def test_an_exception_of_most_of_a_class(tmp_path: Path) -> None:
+    store = Store(tmp_path, SETTINGS)
+    records = [store.record(Submission(name)) for name in "abcde"]
+    for line, name in enumerate("abc"):
+        assert not common_failure(records)
+        traceback = f'Traceback:\n  File "worker.py", line {line}\nKeyError: {line}'
+        store.add(
+            replace(run(name, "none", 1, "wrong"), outcome=Outcome("", 1, traceback=traceback))
+        )
+    assert common_failure(records).startswith("3 of 5 submissions fail by the same exception, KeyE")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("crahs = 5", "'crahs' is no fault; there are none, crash"),
+        ("redis = 5", "redis has points, but only none, crash will be tested"),
+        ("crash = '5'", "crash = '5': write a number"),
+        ("crash 5", "line 1"),
+        ("", "has no points"),
+    ],
+)
+def test_wrong_points(tmp_path: Path, text: str, message: str) -> None:
+    (tmp_path / "points.toml").write_text(text)
+    with pytest.raises(UsageError, match=message):
+        read_points(str(tmp_path / "points.toml"), SETTINGS.faults)

@@ -1,0 +1,47 @@
+"""What makes a job a stream, from what was typed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from faultline.jobs.stream.options import stream_options
+from provision.reporting.exit_codes import UsageError
+from wc.jobs.manifests.schedule import Schedule
+
+
+def test_a_rate_and_a_ramp() -> None:
+    steady = stream_options(rate="20", loop=True).schedule
+    assert (steady.rate, steady.seconds) == (20, 600)
+    ramp = stream_options(ramp="20:200:1m", window="10s", policy="shed")
+    assert ramp.schedule == Schedule(0, 0, rate=20, ramp_rate=200, ramp_seconds=60)
+    assert (ramp.window, ramp.policy) == (10, "shed")
+
+
+def test_the_same_chance_again() -> None:
+    """Given no seed, expect one to be chosen, which the job keeps."""
+    assert len({stream_options(rate=5, poisson=True).schedule.seed for _ in range(5)}) > 1
+    assert stream_options(rate=5, poisson=True, seed=0).schedule.seed == 0
+
+
+@pytest.mark.parametrize(
+    ("typed", "reason"),
+    [
+        ({}, "say how many files a second"),
+        ({"rate": "20", "ramp": "1:2:3"}, "say how many files a second"),
+        ({"rate": "fast"}, "--rate 'fast'"),
+        ({"ramp": "20:200"}, "--ramp '20:200': allowed is FROM:TO:SECONDS"),
+        ({"rate": "20", "seed": "7"}, "--seed: it is for --poisson"),
+        ({"rate": "20", "policy": "drop"}, "--policy 'drop'"),
+        ({"rate": "100000", "duration": "1h"}, "360,000,000 files at most"),
+        ({"watch": "/new", "loop": True}, "--watch: files are sent when they come"),
+        ({"watch": "/new", "policy": "shed"}, "--policy shed: not with --watch"),
+        ({"watch": "s3://new"}, "--watch s3://new: allowed is a folder"),
+        ({"rate": "fast"}, "allowed is max, or a number from 0.001 to 1000000"),
+    ],
+)
+def test_what_is_refused(typed: dict[str, Any], reason: str) -> None:
+    with pytest.raises(UsageError) as refused:
+        stream_options(**typed)
+    assert reason in str(refused.value)

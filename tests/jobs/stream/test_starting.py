@@ -1,0 +1,62 @@
+"""What is refused before a stream exists, and the rate if some hosts have no files."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from faultline.jobs.planning.specifying import Request
+from faultline.jobs.state import finding
+from faultline.jobs.state.job_names import JobError
+from faultline.jobs.stream import starting
+from faultline.wc_client.hosts import HostError
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.stream import Stream
+
+HOSTS = ("h2", "h1", "h3")
+
+
+class Cluster:
+    """Stands for hosts that refuse every folder, and answer nothing else."""
+
+    inventory = SimpleNamespace(origins=[SimpleNamespace(name=name) for name in HOSTS])
+
+    def ask(self, host: Any, *words: str) -> Any:
+        assert words[0] == "check-folder"
+        raise HostError(host.name, f"{words[2]} does not exist")
+
+
+def request(name: str = "", watch: str = "") -> Request:
+    stream = Stream(Schedule(0.0, 0.0, 1.0), watch=watch)
+    return Request("/in/*", name, "whitespace", "strict", 1, shared=True, stream=stream)
+
+
+def test_a_folder_that_cannot_be_watched() -> None:
+    """Expect the host that would watch it to refuse it, before any host has the stream."""
+    cluster: Any = Cluster()
+    with pytest.raises(HostError, match="h1: /new does not exist"):
+        starting.start(cluster, request(watch="/new"))
+
+
+def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Given a job under the name of a deleted one. Expect the command that deletes it."""
+    monkeypatch.setattr(finding, "find", lambda *_: SimpleNamespace(name="clicks.2"))
+    cluster: Any = Cluster()
+    with pytest.raises(JobError, match=r"fab delete-job --job clicks\.2$"):
+        starting.start(cluster, request(name="clicks"))
+
+
+@pytest.mark.parametrize("files", [1, 2, 3, 7])
+def test_hosts_without_files_do_not_lower_the_rate(files: int) -> None:
+    """Given files for some of three hosts, which send 50 a second again and again."""
+    shares = {host: range(files)[index::3] for index, host in enumerate(sorted(HOSTS))}
+    schedule = starting.at_full_rate(Stream(Schedule(0.0, 10.0, 50.0, loop=True)), shares).schedule
+    sent = sum(
+        number
+        for index, share in enumerate(shares.values())
+        for _, number in schedule.due(index, 3)
+        if share
+    )
+    assert sent == pytest.approx(500, abs=1)

@@ -1,0 +1,107 @@
+"""How a stream is told, live and at its end, of rows as hosts record them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.stream import max_rate, summary
+from faultline.jobs.stream.view import StreamView
+from faultline.runs.recorded import RunData
+from faultline.runs.seconds import rows_since
+from tests.runs import streams
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
+
+STREAM = Stream(Schedule(streams.START, 120.0, 126.0, poisson=True), "shed")
+SPEC = JobSpec(
+    "clicks", "/in/*", "whitespace", "strict", 1, 1, tuple(streams.HOSTS), True, 1.0, stream=STREAM
+)
+
+
+def test_the_summary() -> None:
+    rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
+    found = summary.figures(SPEC, Progress(), RunData(streams.START, rows, {}, {}))
+    files = sum(one[-1]["committed"] for one in rows.values())
+    assert (found["files"], found["shed"]) == (files, 0)
+    assert found["rate"] == pytest.approx(files / 120)
+    assert 118 < found["seconds"] < 121
+    latency = found["latency"]
+    assert latency["p50_ms"] < latency["p90_ms"] < latency["p99_ms"] <= latency["max_ms"]
+    dead = {"h1/7": {"error": "/in/7.txt has changed"}}
+    progress = Progress({"h1": {"outcome": {"complete": False, "away": [], "dead": dead}}})
+    told = summary.lines("clicks", found | {"shed": 1, "waited": 2.0}, progress)
+    assert told[0].startswith(f"stream clicks: complete, {files:,} files at 126/s, counted in ")
+    assert told[2].startswith("p99 of injection ")
+    assert "injection was held back for 2.0 s: too much in flight, or a Redis away" in told
+    assert "1 file was shed, and not counted" in told
+    given_up = told.index("1 split was given up:")
+    assert told[given_up + 1] == "  h1/7: /in/7.txt has changed"
+
+
+def test_what_a_stream_has_not_counted() -> None:
+    """Given files that were dropped, files for which a stream was too short, and a host whose
+    measurements are missing. Expect each to be told, and no complete stream."""
+    rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
+    del rows["h3"]
+    outcome = {"complete": True, "away": [], "dead": {}, "stats": {}, "unsent": 7}
+    progress = Progress({"h1": {"outcome": outcome}})
+    found = summary.figures(SPEC, progress, RunData(streams.START, rows, {"h3": "no route"}, {}))
+    told = summary.lines("clicks", found, progress)
+    assert told[0].startswith("stream clicks: ended early, ")
+    assert "7 files were not sent before the end" in told
+    assert "without the files that h3 sent: no answer with their measurements" in told
+    rows["h1"][-1] = rows["h1"][-1] | {"shed": 2}
+    found = summary.figures(SPEC, progress, RunData(streams.START, rows, {}, {}))
+    assert (found["complete"], found["shed"]) == (False, 2)
+
+
+@pytest.mark.parametrize("seconds", [6.0, 0.0])
+def test_the_rate_is_that_of_the_time_in_which_files_were_due(seconds: float) -> None:
+    """Given 6,000 files at 1,000 a second, of which hosts record the last ones in a seventh second;
+    with a duration, or until each was sent. One host of three has no files."""
+    begins, rate = streams.START, 1500.0  # with the turns of the host that sends nothing
+    due = [0, *(min(3000, 500 * second + 400) for second in range(7))]
+    sender = [{"at": begins + 0.8 + n, "due": number} for n, number in enumerate(due, -1)]
+    rows = {"h1": sender, "h2": sender, "h3": [row | {"due": 0} for row in sender]}
+    spec = replace(SPEC, stream=Stream(Schedule(begins, seconds, rate)))
+    assert summary.seconds_due(spec, rows) == pytest.approx(6.0)
+
+
+def test_a_stream_of_which_nothing_was_recorded() -> None:
+    rows = {"h1": rows_since([], 0.0)}
+    found = summary.figures(SPEC, Progress(), RunData(0.0, rows, {}, {}))
+    assert (found["files"], found["rate"], found["latency"]["p99_ms"]) == (0, 0.0, None)
+    assert "latency p50 -" in summary.lines("clicks", found, Progress())[1]
+
+
+def test_the_live_view_is_readable_at_80_columns() -> None:
+    """Given two seconds' rows of each host, and more faults than are shown."""
+    view, rows = StreamView(SPEC), streams.stream()
+    for second in (59, 60):
+        origins = {host: {"sample": found[second]} for host, found in rows.items()}
+        assert view.update(Progress(origins=origins))
+        assert not view.update(Progress(origins=origins))
+    fault = {"host": "h1", "id": "a", "target": "worker-0", "text": "limited to 20 % of one core"}
+    view.faults = [fault | {"seconds_left": 17.0}] * 4
+    figures = view.figures()
+    committed = [found[60]["committed"] - found[59]["committed"] for found in rows.values()]
+    assert figures["out"] == pytest.approx(sum(committed))
+    assert figures["lag"] == sum(found[60]["in_flight"] for found in rows.values())
+    lines = view.lines()
+    assert max(map(len, lines)) <= 80
+    assert lines[-2:] == [
+        "fault     h1 worker-0: limited to 20 % of one core, 17 s left",
+        "          and 1 more",
+    ]
+
+
+@pytest.mark.parametrize("most", [0.5, 30.0, 777.0, 16_000.0])
+def test_the_greatest_rate_is_found(most: float) -> None:
+    """Given a cluster that keeps up with this rate. Expect it between the two that are found, which
+    are near each other."""
+    kept_up, too_much = max_rate.search(lambda rate: rate <= most)
+    assert kept_up <= most < too_much <= max(1.0, kept_up) * max_rate.PRECISION

@@ -1,0 +1,66 @@
+"""Globs as typed, and as a specification has them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from faultline.jobs.planning.input_patterns import is_same, joined, of_inventory
+from provision.inventory.model import load
+from provision.reporting.exit_codes import UsageError
+from wc.inputs.expand import expand_all
+
+
+@pytest.mark.parametrize(
+    ("typed", "expected"),
+    [
+        (["/a/*.txt"], "/a/*.txt"),
+        (["/a/{x,y}/*.{txt,md}"], "/a/x/*.txt\n/a/x/*.md\n/a/y/*.txt\n/a/y/*.md"),
+        (["/a/{x,{y,z}}"], "/a/x\n/a/y\n/a/z"),
+        (["/a/x{,s}.txt"], "/a/x.txt\n/a/xs.txt"),
+        (["/a", "/b", "/a"], "/a\n/b"),
+        (["/a/{x}/[{]y,z}"], "/a/{x}/[{]y,z}"),
+        ([], ""),
+    ],
+)
+def test_braces_and_several_globs(typed: list[str], expected: str) -> None:
+    assert joined(typed) == expected
+
+
+@pytest.mark.parametrize("name", ["lab[2]", "lab{2,3}", "lab?"])
+def test_the_folder_that_a_glob_starts_from_is_no_glob(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    # Given a working folder, which is also the home, whose name would match another folder
+    here = tmp_path / name
+    for path in (
+        "lab2/a1",
+        "far/a1",
+        "far/in/b",
+        *(f"{name}/{n}" for n in ("a1", "a[1]", "{a,b}")),
+    ):
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text("x")
+    (here / "link").symlink_to("../far/in")
+    monkeypatch.chdir(here)
+    monkeypatch.setenv("HOME", str(here))
+    (here / "i.toml").write_text('[cluster]\nname = "lab"\n[job]\ninput = "{a?,a1}"')
+    # Expect the files that a shell finds, and a file by its own name
+    for typed, expected in [
+        *((glob, here / "a1") for glob in ("a?", "~/a?", "{a1,~/a1}", "file://a?")),
+        *((glob, tmp_path / "far/a1") for glob in ("link/../a?", "l*/../a1", "../far/in/../a1")),
+        *((glob, here / glob) for glob in ("a[1]", "{a,b}")),
+        (of_inventory(load("i.toml"))[0], here / "a1"),
+    ]:
+        [file] = expand_all(joined([typed]).split("\n"), "whitespace")
+        assert expected.samefile(file.path.removeprefix("file://")), typed
+    # and a job of an earlier version to be the same, unless it has counted the other folder
+    assert is_same(f"{here}/a[1]", joined(["a[1]"]))
+    assert name == "lab{2,3}" or not is_same(f"{here}/a?", joined(["a?"]))
+
+
+@pytest.mark.parametrize("typed", ["", "/a\n/b", "/a/{1..3}.txt"])
+def test_refused(typed: str) -> None:
+    with pytest.raises(UsageError, match="--input"):
+        joined([typed])

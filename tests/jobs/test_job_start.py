@@ -1,0 +1,81 @@
+"""What a controller sends when a job starts is what the hosts keep."""
+
+from __future__ import annotations
+
+import argparse
+import io
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from faultline.jobs.planning import specifying, submission
+from faultline.jobs.state import finding, job_names
+from faultline.wc_client.hosts import HostError
+from wc.cli.file_commands import ANSWERS
+from wc.jobs.folder import JobFolder
+from wc.jobs.spec import JobSpec
+
+HOSTS = ("h1", "peers", "h3")
+
+
+@pytest.mark.parametrize("shared", [True, False])
+def test_each_host_keeps_its_files_and_where_they_are_shared_the_others_too(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
+) -> None:
+    # Given a share for each host, of files whose names look like a request
+    shares = {
+        host: [[f'/{host}", "peers": {{"\udc80\\', 7, number, "none", False]]
+        for number, host in enumerate(HOSTS)
+    }
+    spec = JobSpec("job", '", "peers": ', "whitespace", "strict", 9, 1, HOSTS, shared, 1.0)
+    # If the job is prepared
+    for host in HOSTS:
+        monkeypatch.setattr(
+            sys, "stdin", io.StringIO(submission.submission(spec, shares).request(host))
+        )
+        config: Any = SimpleNamespace(jobs=tmp_path / host, host=host)
+        ANSWERS["prepare"](config, argparse.Namespace(activate=True))
+    # Expect each host to have its own, and those of the others only if it can read them
+    for host in HOSTS:
+        folder = JobFolder(tmp_path / host / "job")
+        assert folder.spec() == spec
+        assert [[*file[:-1]] for file in folder.manifest().live] == shares[host]
+        for other in set(HOSTS) - {host}:
+            planned = folder.planned_manifest(other)
+            files = planned and [[*file[:-1]] for file in planned.live]
+            assert files == (shares[other] if shared else None)
+
+
+@pytest.mark.parametrize(("files", "batch"), [(3000, 64), (30, 256)])
+def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
+    """Given many files of a few bytes, 64 of which share a split; or few, with a split each."""
+    workers = SimpleNamespace(per_host=2)
+    inventory: Any = SimpleNamespace(workers=workers, hosts=())
+    request = specifying.Request("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
+    shares = {"h1": [[f"/in/{number}", 14, 1, "none", False] for number in range(files)]}
+    assert specifying.specify(inventory, request, shares).batch == batch
+
+
+def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Given a first origin that is down, and others that know no job of that name
+    prepared: list[str] = []
+
+    def prepare(_: Any, __: Any, origins: list[str]) -> dict[str, Any]:
+        prepared.extend(origins)
+        return {name: HostError(name, "is down") if name == "h1" else {} for name in origins}
+
+    spec = JobSpec("job", "/in/*", "whitespace", "strict", 9, 1, HOSTS, True, 1.0)
+    monkeypatch.setattr(finding, "look_up", lambda *_: (None, job_names.Names([], set(), ("h1",))))
+    monkeypatch.setattr(submission, "files_by_origin", lambda *_: {host: [] for host in HOSTS})
+    monkeypatch.setattr(submission, "specify", lambda *_: spec)
+    monkeypatch.setattr(submission, "prepare", prepare)
+    # If the start is repeated; expect it to fail before it touches the others
+    request = specifying.Request("/in/*", "job", "whitespace", "strict", 9, shared=True)
+    with pytest.raises(HostError, match="h1: is down"):
+        submission.start(SimpleNamespace(inventory=None), request, print)  # type: ignore[arg-type]
+    assert prepared == ["h1"]

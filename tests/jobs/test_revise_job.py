@@ -1,0 +1,86 @@
+"""A revision is refused before anything happens if counts to be retracted are nowhere any more."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from faultline.jobs.planning import revisions
+from faultline.jobs.state.job_names import JobError
+from wc.jobs.spec import JobSpec
+
+HOSTS = ("h1", "h2", "h3")
+SPEC = JobSpec("j", "/in/*.txt\n/in/b c", "whitespace", "strict", 1, 1, tuple(HOSTS), True, 1.0)
+
+
+class Hosts:
+    """Answers as hosts do whose archives ``keep`` the counts of folded splits 1 and 2 of h1."""
+
+    def __init__(self, keep: dict[str, list[int]]) -> None:
+        self.keep, self.asked = keep, list[str]()
+        self.inventory = SimpleNamespace(host=lambda name: SimpleNamespace(name=name))
+
+    def origins(self, spec: JobSpec) -> list[Any]:
+        return [self.inventory.host(name) for name in spec.origins]
+
+    def on_all(self, work: Any, hosts: Any = None) -> dict[str, Any]:
+        return {name: work(SimpleNamespace(name=name)) for name in HOSTS}
+
+    def ask(self, host: Any, verb: str, *_: str, stdin: str = "") -> dict[str, Any]:
+        self.asked.append(verb)
+        if verb == "files":
+            return {"revision": 0, "files": [["/in/1.txt"]] if host.name == "h1" else []}
+        if verb == "revise":
+            return {"counted": 0, "retracts": [1, 2] if host.name == "h1" else []}
+        if verb == "lacking":
+            kept = self.keep.get(host.name, [])
+            return {o: sorted(set(seqs) - set(kept)) for o, seqs in json.loads(stdin).items()}
+        return {}
+
+
+def revised(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revisions.Revision:
+    monkeypatch.setattr(revisions, "require", lambda *_: replace(SPEC, **options))
+    return revisions.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
+
+
+def test_counts_that_one_host_or_another_keeps_are_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts({"h2": [2], "h3": [1]})
+    assert revised(monkeypatch, hosts).retracted_splits == 2
+    assert hosts.asked.count("activate") == 3
+
+
+def test_counts_that_no_host_keeps_refuse_the_revision(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts({"h2": [2]})
+    with pytest.raises(JobError) as refused:
+        revised(monkeypatch, hosts)
+    assert "1 of the splits" in str(refused.value)
+    assert "--replace --name j --input '/in/*.txt' --input '/in/b c'" in str(refused.value)
+    assert "activate" not in hosts.asked
+
+
+def test_a_job_without_deltas_retracts_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts({"h2": [2], "h3": [1]})
+    with pytest.raises(JobError) as refused:
+        revised(monkeypatch, hosts, commit="fcall")
+    assert "1 file cannot be retracted, as --commit fcall keeps" in str(refused.value)
+    assert str(refused.value).endswith("--input '/in/b c' --commit fcall")
+    assert "revise" not in hosts.asked
+
+
+def test_the_same_retraction_completes_one_that_was_cut_short(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Given a revision that is active only on the origin of the retracted file."""
+
+    class CutShort(Hosts):
+        def ask(self, host: Any, verb: str, *words: str, stdin: str = "") -> dict[str, Any]:
+            answer = super().ask(host, verb, *words, stdin=stdin)
+            return answer | {"revision": int(host.name == "h1"), "files": [], "retracts": []}
+
+    hosts = CutShort({})
+    revised(monkeypatch, hosts)
+    assert hosts.asked.count("activate") == 3

@@ -1,0 +1,67 @@
+"""What a timeline shows: panels with data, bands, and texts that are not on each other."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import Any
+
+from faultline.observe.timeline import chart, html
+from faultline.observe.timeline.reading import Timeline
+
+
+def timeline(*events: dict[str, Any], **columns: list[float | None]) -> Timeline:
+    return Timeline("a run", "seconds", 100.0, ["h1", "h2"], columns, list(events))
+
+
+def band(at: float, until: float, host: str = "h1", kind: str = "partition") -> dict[str, Any]:
+    return {"at": at, "until": until, "kind": kind, "host": host, "text": "10 letters"}
+
+
+def test_panels_without_data_are_left_out() -> None:
+    """Given a job: no latency, nothing shed, and one Redis that never answered."""
+    nothing: list[float | None] = [None, None]
+    found = chart.panels(
+        timeline(second=[1, 2], out=[3, 0], shed=[0, 0], p50_ms=nothing, redis_h1=[5, None],
+                 redis_h2=nothing)
+    )  # fmt: skip
+    shown = {panel.title: [line.label for line in panel.lines] for panel in found}
+    assert shown == {"inputs per second": ["out"], "Redis memory, MB": ["h1"]}
+
+
+def test_a_fault_of_several_hosts_is_one_band() -> None:
+    partition, slow = chart.colour("partition"), chart.colour("slow-worker")
+    found = chart.bands(
+        timeline(band(1, 5), band(2, 6, "h2"), band(4, 5, kind="slow-worker"), band(8, 9))
+    )
+    assert found == [(partition, 1, 6), (partition, 8, 9), (slow, 4, 5)]
+
+
+def test_a_fault_looks_alike_on_any_process() -> None:
+    assert chart.colour("pause") == chart.colour("pause-worker") != chart.colour("other")
+    moments = [{"kind": kind, "at": 1, "until": None} for kind in ("kill", "kill-redis")]
+    assert chart.kills(timeline(*moments)) == [1, 1]
+    assert len({chart.mark(event) for event in moments}) == 1
+
+
+def test_no_text_is_on_another() -> None:
+    """Given events that last for less than their text is long. Expect each text within its event or
+    beside it, in a lane of its host where nothing else is."""
+    spans = [(0, 5), (2, 30), (15, 16), (95, 99), (97, 100), (40, 41)]
+    lanes = chart.lanes(timeline(*(band(*s) for s in spans), band(0, 9, "h2")), 0.01)
+    taken = []
+    for label in lanes.labels:
+        at, until = label.event["at"], label.event["until"]
+        text = label.text_at - 12 * label.is_before
+        assert 0 <= text <= 100 - 12
+        assert text == at or text >= until or text + 12 <= at
+        taken.append((label.lane, min(at, text), max(until, text + 12)))
+    for (lane, at, until), (other, start, end) in combinations(taken, 2):
+        assert lane != other or until <= start or end <= at
+    assert lanes.first == {"h1": 0, "h2": 4}
+    assert lanes.count == 6
+    assert {lane for lane, _, _ in taken} == {1, 2, 3, 5}
+
+
+def test_a_band_has_a_colour_that_every_plotly_takes() -> None:
+    """Given a fault that lasts. Expect its translucent bar as rgba(), as plotly 6 needs it."""
+    assert ', 0.47)","width":15' in html.draw(timeline(band(1, 5)))

@@ -1,0 +1,78 @@
+"""A stream's timeline drawn, and its page opened in a real browser that has no network."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from selenium import webdriver
+
+from faultline.jobs.progress.recording import csv_text
+from faultline.observe.timeline import chart, html, png, reading
+from faultline.observe.timeline.reading import Timeline
+from faultline.runs import events
+from faultline.runs.folder import Run
+from faultline.runs.seconds import rows_since, seconds
+from tests.browser import browser  # noqa: F401 - a fixture
+from tests.netns import poll
+from tests.runs import streams
+
+pytestmark = pytest.mark.needs("chromium", "chromium-driver")
+
+
+@pytest.fixture(scope="module")
+def stream(tmp_path_factory: pytest.TempPathFactory) -> Timeline:
+    """Two minutes with a slow worker, a partition, and a killed Redis, read from a run's folder."""
+    path = tmp_path_factory.mktemp("stream")
+    rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
+    end = streams.START + streams.SECONDS
+    happened = [events.of_fault(fault, end) for fault in streams.FAULTS]
+    happened += [event for host, found in rows.items() for event in events.of_rows(host, found)]
+    happened.sort(key=lambda event: event["at"])
+    (path / "events.jsonl").write_text("".join(f"{json.dumps(one)}\n" for one in happened))
+    (path / "samples.csv").write_text(csv_text(seconds(rows)))
+    facts = {"name": "tweets", "kind": "stream", "cluster": "lab", "inputs": 15177}
+    times = {"start": streams.START, "end": end, "hosts": dict.fromkeys(rows, "")}
+    return reading.read(Run(path, facts | times))
+
+
+def test_the_picture(stream: Timeline) -> None:
+    """Expect a PNG 1600 pixels wide."""
+    drawn = png.draw(stream)
+    assert drawn[:8] == b"\x89PNG\r\n\x1a\n"
+    assert int.from_bytes(drawn[16:20], "big") == 1600
+
+
+def test_the_page(
+    stream: Timeline,
+    browser: webdriver.Chrome,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """Expect every line of every panel drawn, the events' texts there to read, no error, and no
+    network asked for anything."""
+    page = tmp_path / "timeline.html"
+    page.write_text(html.draw(stream))
+    browser.get(page.as_uri())
+    lines = sum(len(panel.lines) for panel in chart.panels(stream))
+    assert lines == 16
+    lasting = sum(event["until"] is not None for event in stream.events)
+    drawn = """
+        const wide = line => line.getBBox().width > 0
+        return [...document.querySelectorAll(".scatterlayer .trace")]
+            .filter(trace => [...trace.querySelectorAll(".js-line")].some(wide)).length
+    """
+    poll(lambda: browser.execute_script(drawn) == lines + lasting, 60)
+    text = browser.find_element("tag name", "body").text
+    for shown in (stream.title, "no packets from h1, h2", "latency, ms", "Redis started", "p99.9"):
+        assert shown in text
+    asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
+    assert browser.execute_script(asked) == []
+    assert browser.get_log("browser") == []
+
+
+def test_a_run_of_which_nothing_is_known(stream: Timeline) -> None:
+    """Given hosts that recorded nothing. Expect a picture and a page of what happened."""
+    empty = Timeline("a run", "seconds", 0.4, stream.hosts, {}, [])
+    assert png.draw(empty)
+    assert "a run" in html.draw(empty)

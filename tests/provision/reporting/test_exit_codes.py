@@ -1,0 +1,91 @@
+"""Errors of commands: one line for people, one object for programs, and an exit code."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+
+import pytest
+
+from provision.connect.contract import ConnectionFailed
+from provision.inventory.model import InventoryError
+from provision.reporting.exit_codes import Declined, UsageError, exit_code
+
+
+def fails_with(error: BaseException) -> Callable[[], int]:
+    def command() -> int:
+        raise error
+
+    return command
+
+
+ERRORS = [
+    (UsageError("--top: no"), "usage", 2, "--top: no"),
+    (InventoryError(["a", "b"]), "inventory", 2, "a\nb"),
+    (ConnectionFailed("h1: down"), "host", 2, "h1: down"),
+    (Declined("Nothing was changed."), "declined", 1, "Nothing was changed."),
+    (KeyboardInterrupt(), "interrupted", 130, "interrupted: run it again to finish"),
+    (ValueError("odd"), "unexpected", 2, "ValueError: odd (FAULTLINE_DEBUG=1 shows where)"),
+]
+
+
+@pytest.mark.parametrize(("error", "kind", "code", "message"), ERRORS)
+def test_errors(
+    error: BaseException, kind: str, code: int, message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    # If a command fails; expect its message on standard error, and its code
+    assert exit_code(fails_with(error)) == code
+    assert capsys.readouterr() == ("", f"{message}\n")
+    # With --json; expect one object on standard output besides
+    assert exit_code(fails_with(error), as_json=True) == code
+    out, err = capsys.readouterr()
+    assert json.loads(out) == {"error": {"kind": kind, "message": message}}
+    assert err == f"{message}\n"
+
+
+def test_unexpected_errors_can_be_traced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("FAULTLINE_DEBUG", "1")
+    with pytest.raises(ValueError, match="odd"):
+        exit_code(fails_with(ValueError("odd")))
+
+
+def test_a_command_s_own_code() -> None:
+    assert [exit_code(lambda code=code: code) for code in (0, 1)] == [0, 1]
+
+
+def test_signals_that_come_together_are_one_interruption() -> None:
+    # Given a command that cleans up after Ctrl-C; if who waits for it passes that on besides
+    cleaned = []
+
+    def command() -> int:
+        try:
+            signal.raise_signal(signal.SIGINT)
+        finally:
+            signal.raise_signal(signal.SIGTERM)
+            cleaned.append("all")
+        return 0
+
+    # Expect it to end as interrupted, and to have cleaned up
+    assert exit_code(command) == 130
+    assert cleaned == ["all"]
+
+
+def test_an_interruption_within_a_destructor_is_not_lost() -> None:
+    # Given an object that is deleted just when Ctrl-C comes: Python ignores errors of that
+    program = """
+import signal, time
+from provision.reporting.exit_codes import exit_code
+class Deleted:
+    def __del__(self): signal.raise_signal(signal.SIGINT)
+def command():
+    Deleted()
+    time.sleep(60)
+    return 0
+raise SystemExit(exit_code(command))
+"""
+    # Expect the command to be interrupted all the same
+    done = subprocess.run([sys.executable, "-c", program], check=False)
+    assert done.returncode == 130

@@ -1,0 +1,70 @@
+"""Files that people write, as editors save them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from provision.inventory.credentials import read_credentials
+from provision.reporting.exit_codes import UsageError
+from provision.user_files.text_file import parse_toml, read_text
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_one_text_however_it_is_saved(encoding: str, newline: str, tmp_path: Path) -> None:
+    path = tmp_path / "saved.toml"
+    path.write_bytes(f"# Höhe{newline}a = 1{newline}".encode(encoding))
+    assert read_text(path) == "# Höhe\na = 1\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        ("a = 1\n# Höhe".encode("cp1252"), "line 2: byte 0xf6 is not UTF-8: save the file again"),
+        ("a = 1".encode("utf-16-le"), "line 1: has a NUL byte, as UTF-16 without"),
+        ("a = 1".encode("utf-16")[:-1], "line 1: byte 0x31 is not UTF-16: save the file again"),
+    ],
+)
+def test_no_unicode(content: bytes, reason: str, tmp_path: Path) -> None:
+    path = tmp_path / "saved.toml"
+    path.write_bytes(content)
+    with pytest.raises(UsageError, match=f"{path}, {reason}"):
+        read_text(path)
+
+
+def test_a_mistake_in_toml_is_shown() -> None:
+    # Given a no-break space, which nobody sees
+    with pytest.raises(UsageError, match=r"x.toml: .* line 2, column 4\): 'b =\\xa01'"):
+        parse_toml("a = 1\nb =\xa01\n", "x.toml")
+
+
+def test_credentials_without_what_shells_need(tmp_path: Path) -> None:
+    path = tmp_path / "store.env"
+    text = """
+        # a comment
+        PLAIN=a=b"c'd#e  # a comment
+        export DOUBLE="two words # three"  # a comment
+        SINGLE = '{"a": 1}'
+        EMPTY=  # a comment
+    """
+    path.write_text(text, encoding="utf-8-sig")
+    expected = 'PLAIN=a=b"c\'d#e\nDOUBLE=two words # three\nSINGLE={"a": 1}\nEMPTY=\n'
+    assert read_credentials(path) == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "reason"),
+    [
+        ("[default]", "is not NAME=VALUE"),
+        ("KEY='hidden", "KEY: text follows the closing quote, or there is none"),
+        ("KEY='hidden' word", "KEY: text follows the closing quote, or there is none"),
+    ],
+)
+def test_credentials_that_may_mean_two_things(line: str, reason: str, tmp_path: Path) -> None:
+    path = tmp_path / "store.env"
+    path.write_text(f"A=1\n{line}\n")
+    with pytest.raises(UsageError, match=f"{path}, line 2: {reason}") as caught:
+        read_credentials(path)
+    assert "hidden" not in str(caught.value)

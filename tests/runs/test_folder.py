@@ -1,0 +1,117 @@
+"""The folders of runs: the latest, old ones that go, what is not ours, and whose files they are."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from faultline.runs.folder import RUN, VERDICT, RunError, RunFolders
+from tests.machine import needs_root
+
+NOBODY = 65534
+
+
+@pytest.fixture
+def runs(tmp_path: Path) -> RunFolders:
+    return RunFolders(tmp_path / "runs")
+
+
+def write(runs: RunFolders, name: str, start: float) -> Path:
+    facts = {"name": name, "cluster": "lab", "start": start, "versions": {"faultline": "0.1"}}
+    path = runs.write(name, {"samples.csv": "", RUN: json.dumps(facts)})
+    runs.prune(path)
+    return path
+
+
+def test_a_run_names_what_it_lacks(runs: RunFolders) -> None:
+    facts = {"start": 1, "versions": {"faultline": "0.1"}}
+    runs.write("part", {RUN: json.dumps(facts | {"ended": False})})
+    runs.write("whole", {RUN: json.dumps(facts | {"ended": True})})
+    runs.write("part", {VERDICT: '{"verdict": "valid", "without": ["h3"]}'})
+    assert runs.find("whole").unseen == []
+    assert runs.find("part").unseen == ["recorded before its end", "h3 not verified"]
+
+
+def test_written_found_and_removed(runs: RunFolders) -> None:
+    with pytest.raises(RunError, match="start-job leaves one there"):
+        runs.find("latest")
+    for start, name in enumerate(("old", "new")):
+        write(runs, name, start)
+    assert [run.name for run in runs.all()] == ["new", "old"]
+    assert runs.find("latest").name == "new"
+    assert runs.find(f"{runs.path}/old/").name == "old"
+    with pytest.raises(RunError, match='did you mean "old"'):
+        runs.find("odl")
+    # If a verdict is written, expect it there, and the latest to be the same
+    runs.write("old", {VERDICT: '{"verdict": "valid"}'})
+    assert runs.find("old").verdict == "valid"
+    assert runs.find("latest").name == "new"
+    assert os.readlink(runs.path / "latest") == "new"
+    # If the latest is removed, expect the one before it to be that, and then no link to nowhere
+    runs.remove(runs.find("latest"))
+    assert os.readlink(runs.path / "latest") == "old"
+    runs.remove(runs.find("old"))
+    assert not list(runs.path.iterdir())
+
+
+def test_old_runs_go_and_nothing_else(runs: RunFolders) -> None:
+    """Given more runs than are kept, folders of somebody else, and a link to another place. Expect
+    the oldest runs to go, but never the one just written, and all else to stay."""
+    for start in range(5):
+        write(runs, f"run-{start}", start)
+    for name, text in (("thesis", None), ("tracker", '{"epochs": 9}'), ("broken", "{")):
+        (runs.path / name).mkdir()
+        if text:
+            (runs.path / name / RUN).write_text(text)
+    elsewhere = write(RunFolders(runs.path.parent / "elsewhere"), "far", -1)
+    (runs.path / "link").symlink_to(elsewhere)
+    runs.prune(write(runs, "recorded-late", -5), keep=3)
+    assert [run.name for run in runs.all()] == ["run-4", "run-3", "recorded-late"]
+    runs.prune(runs.path / "recorded-late", keep=1)
+    assert os.readlink(runs.path / "latest") == "recorded-late"
+    assert {"thesis", "tracker", "broken", "link"} < set(os.listdir(runs.path))
+    assert (elsewhere / RUN).exists()
+
+
+def test_invalid_runs_stay_and_those_of_a_running_command(runs: RunFolders) -> None:
+    for start, name in enumerate(("invalid", "old", "before")):
+        write(runs, name, start)
+    runs.write("invalid", {VERDICT: '{"verdict": "invalid"}'})
+    # If a command makes more runs than are kept; expect all of them, until the next run
+    with runs.holding(keep=2):
+        for start in (3, 4, 5):
+            RunFolders(runs.path).prune(write(runs, str(start), start), keep=2)
+    assert [run.name for run in runs.all()] == ["5", "4", "3", "before", "invalid"]
+    runs.prune(write(runs, "next", 6), keep=2)
+    assert [run.name for run in runs.all()] == ["next", "5", "invalid"]
+
+
+@pytest.fixture
+def public() -> Iterator[Path]:
+    """A folder that others than root may enter: pytest's own are closed to them."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as path:
+        os.chmod(path, 0o755)
+        yield Path(path)
+
+
+@needs_root
+def test_root_writes_as_the_owner_of_the_place(public: Path) -> None:
+    """Given a folder of somebody else's. If root writes a run there, expect it to be theirs; and if
+    they put a link in its way to a place of root's, expect nothing to be written there."""
+    home, own = public / "home", public / "root"
+    home.mkdir()
+    own.mkdir(mode=0o755)
+    os.chown(home, NOBODY, NOBODY)
+    path = write(RunFolders(home / "runs"), "one", 0)
+    assert {file.stat().st_uid for file in (path, path.parent, path / RUN)} == {NOBODY}
+    assert (os.geteuid(), os.getegid()) == (0, 0)
+    (home / "bad").symlink_to(own)
+    with pytest.raises(RunError, match="Permission denied"):
+        write(RunFolders(home / "bad"), "two", 0)
+    assert not list(own.iterdir())
+    assert os.geteuid() == 0

@@ -1,0 +1,113 @@
+"""A history becomes a run, also when its cluster is gone."""
+
+from __future__ import annotations
+
+import csv
+import json
+from pathlib import Path
+
+import pytest
+
+import faultline
+from faultline.history.judges import judge
+from faultline.history.operation import OK, UNKNOWN, Operation
+from faultline.runs.record_history import client_events, keep_history, seconds
+from provision.inventory.model import load
+from tests.machine import needs_root
+from tests.netns import unique_name
+
+START = 1.8e9
+
+
+@pytest.fixture
+def inventory(tmp_path: Path) -> Path:
+    """An inventory whose hosts do not exist."""
+    path = tmp_path / "inventory.toml"
+    path.write_text(
+        f'[cluster]\nname = "{unique_name()}"\nconnection = "netns"\n'
+        f'[runs]\nfolder = "{tmp_path}/runs"\n'
+    )
+    return path
+
+
+@needs_root
+def test_a_history_becomes_a_run(inventory: Path, tmp_path: Path) -> None:
+    """Given a history with an error, and no hosts. Expect the run to name the hosts whose faults
+    it lacks, and its verdict to be the same when it is judged again."""
+    history = faultline.History()
+    with history.write("x", 1):
+        pass
+    with history.read("x") as found:
+        found.value = None
+    file = history.save(tmp_path / "kv.jsonl")
+    cluster = faultline.Cluster(inventory)
+    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*: not as docs/formats"):
+        cluster.record_history(inventory)
+
+    recorded = cluster.record_history(file)
+    assert (recorded["verdict"], list(recorded["missing"])) == ("invalid", ["h1", "h2", "h3"])
+    assert [step["value"] for step in recorded["witness"]] == [1, None]
+    assert cluster.run("check", codes=[1]) | {"missing": recorded["missing"]} == recorded
+    assert Path(cluster.timeline()["png"]).exists()
+
+
+def test_operations_in_a_timeline() -> None:
+    """Given ten operations a second, one without an answer for two seconds, and one in a witness.
+    Expect events for these two, and the rates of three seconds."""
+    operations = [
+        Operation("client", "write", "x", 100 + n / 10, 100 + n / 10 + 0.01, OK, n)
+        for n in range(30)
+    ]
+    operations.append(Operation("other", "read", "x", 100.5, 102.5, UNKNOWN))
+    events = client_events(operations, operations[5:6])
+    assert [(one["kind"], one["text"]) for one in events] == [
+        ("wait", "read x waits"),
+        ("witness", "write x 5"),
+    ]
+    table = [*seconds(operations, 100, 102.91)]
+    assert [round(row["second"] or 0, 2) for row in table] == [0.97, 1.94, 2.91]
+    assert [round(0.97 * (row["answered"] or 0)) for row in table] == [10, 10, 10]
+    assert [round(0.97 * (row["unanswered"] or 0)) for row in table] == [0, 0, 1]
+    assert max(row["max_ms"] or 0 for row in table) == 2000
+
+
+@needs_root
+def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path) -> None:
+    """Given right answers that are a century apart. Expect a timeline of the usual size."""
+    write = Operation("a", "write", "x", START, START + 1, OK, 1)
+    read = Operation("a", "read", "x", START + 2, START + 3e9, OK, 1)
+    (file := tmp_path / "long.jsonl").write_text(f"{write.line()}\n{read.line()}\n")
+    cluster = faultline.Cluster(inventory)
+    assert cluster.record_history(file)["reason"] == "the faults of h1, h2, h3 are missing"
+    assert cluster.run("check", codes=[2])["verdict"] == "unknown"
+    assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
+
+
+def test_a_run_shows_who_lost_writes_and_when(inventory: Path) -> None:
+    """Given two clients that add ten elements a second, and a fault during which those of one are
+    lost. Expect a bar in its lane, the rate of losses, and the reason in the title."""
+    adds = [
+        Operation(host, "add", "s", START + n / 10, START + n / 10 + 0.01, OK, f"{host}$_{n}$_")
+        for n in range(40)
+        for host in ("h1", "h2")
+    ]
+    kept = [add.value for add in adds if add.process == "h2" or not 1 <= add.began - START < 3]
+    history = [*adds, Operation("h2", "read_all", "s", START + 3.95, START + 4, OK, kept)]
+    names = {"id": "p", "fault": "pause", "host": "h3", "target": "node", "text": "paused"}
+    verdict = judge(history, faults=[names | {"began": START + 1, "ended": START + 3}])
+    run = keep_history(load(str(inventory)), "lossy", history, verdict, {"h1-node.log": "started"})
+
+    assert (run / "h1-node.log").read_text() == "started"
+    events = map(json.loads, (run / "events.jsonl").read_text().splitlines())
+    assert [
+        (one["host"], one["text"], round(one["at"] - START), round(one["until"] - START))
+        for one in events
+        if one["kind"] != "witness"
+    ] == [("h1", "20 acknowledged, then lost", 1, 3), ("h3", "node paused", 1, 3)]
+    rows = csv.DictReader((run / "samples.csv").read_text().splitlines())
+    assert [float(row["lost"]) for row in rows] == [0, 10, 10, 0]
+    cluster = faultline.Cluster(inventory)
+    assert cluster.run("check", codes=[1])["evidence"] == verdict.as_json()["evidence"]
+    page = Path(cluster.timeline()["html"]).read_text()
+    assert "20 acknowledged, then lost" in page
+    assert "s has lost 20 of 80 acknowledged elements" in page

@@ -1,0 +1,73 @@
+"""How long a stream takes to recover, on literal seconds."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from faultline.runs.events import event
+from faultline.runs.recovery import line, recoveries
+
+
+def table(*p99: float | None, oldest: dict[int, float] | None = None) -> list[dict[str, Any]]:
+    """A row a second with these percentiles in ms; the age of the oldest file in some of them."""
+    return [
+        {"second": float(second), "p99_ms": one, "oldest": (oldest or {}).get(second, 0.0)}
+        for second, one in enumerate(p99, 1)
+    ]
+
+
+def test_the_latency_of_a_killed_workers_files_is_known_later() -> None:
+    """Given files that wait for three seconds until they are taken over, while others are as quick
+    as before. Expect the recovery to be after them."""
+    rows = table(10, 12, 10, 10, 10, 3000, 10, 10, 10, oldest={4: 0.8, 5: 1.8})
+    killed = event("h2", "kill-worker", "worker-1 killed", 103.2)
+    (found,) = recoveries(rows, [killed], 100.0)
+    assert (found["before_ms"], found["peak_ms"]) == (10, 3000)
+    assert round(found["seconds"], 1) == 2.8  # the sixth second is the last slow one
+    assert line(found) == (
+        "h2 worker-1 killed: latency up to 3,000 ms (10 ms before), recovered after 2.8 s"
+    )
+
+
+def test_a_fault_that_nobody_notices() -> None:
+    rows = table(10, 12, 14, 17, 10, 10)
+    (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
+    assert found["seconds"] == 0.0
+    assert line(found) == "h1 worker-1 killed: latency as before, up to 17 ms"
+
+
+def test_a_slow_second_long_after_a_fault_is_not_its_own() -> None:
+    """Given a fault that nobody notices, and a slow second when all had been well for a while."""
+    rows = table(14, 14, 14, 14, 14, 14, 309, 14, 14, 14)
+    (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
+    assert line(found) == "h1 worker-1 killed: latency as before, up to 14 ms"
+
+
+def test_a_fault_that_is_over_once_it_ends() -> None:
+    """Given latency that is as before as soon as a fault ends. A row is a second: expect no more
+    exact time than that."""
+    rows = table(10, 10, 500, 500, 10, 10, 10)
+    (found,) = recoveries(rows, [event("h1", "slow-worker", "worker-0 limited", 2.0, 4.0)], 0.0)
+    assert line(found).endswith("latency up to 500 ms (10 ms before), recovered within a second")
+
+
+def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> None:
+    """Given a partition as two hosts have it, then a straggler until the end; and what followed
+    from them. Expect a recovery of each, from the end of the fault on, judged until the next."""
+    rows = table(10, 10, 500, 10, 10, 10, 800, 20, 10, 10, 10, 90, 90)
+    events = [
+        event("h1", "partition", "no packets from h3", 2.0, 5.5),
+        event("h3", "partition", "no packets from h1", 2.1, 6.0),
+        event("h1", "takeover", "1 split taken over", 4.0),
+        event("h1", "slow-worker", "worker-0 limited", 11.0, 13.0),
+    ]
+    cut, slow = recoveries(rows, events, 0.0)
+    assert cut["text"] == "h1 no packets from h3, h3 no packets from h1"
+    assert (cut["at"], cut["until"], cut["peak_ms"], cut["seconds"]) == (2.0, 6.0, 800, 1.0)
+    assert slow["seconds"] is None
+    assert line(slow).endswith("not recovered in this time")
+
+
+def test_what_came_before_the_stream() -> None:
+    rows = table(None, 10, 10)
+    assert recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 0.5)], 0.0) == []

@@ -1,0 +1,115 @@
+"""Adoption of the origins that are away.
+
+The first origin that answers adopts each origin whose replica has not answered for ``after``
+seconds. This needs shared files, which any host can read, and the origin's manifest. The manifest
+is on every replica or, if the origin was cut off from the beginning, in the folder of the planned
+job. When the origin comes back, it finds its dots settled. Splits that both hosts have enqueued
+have the same dots, so they count once. With manual repair, a command must allow each adoption.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable
+
+from wc.backends.redis.replica import Replica
+from wc.backends.replica_set import ReplicaSet
+from wc.core import repairs
+from wc.driver.queueing.outbox import Outbox
+from wc.jobs.folder import JobFolder
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest, ManifestError
+from wc.jobs.spec import JobSpec
+
+log = logging.getLogger(__name__)
+
+#: Seconds by which a command may notice sooner than the driver that a replica is gone.
+NOTICE_SECONDS = 5.0
+
+
+class Adoption:
+    """The outboxes of the origins that one host's driver has adopted."""
+
+    def __init__(
+        self,
+        replicas: ReplicaSet,
+        own: Replica,
+        spec: JobSpec,
+        after: float,
+        outbox: Callable[[str, Manifest], Outbox],
+        folder: JobFolder,
+    ) -> None:
+        self._replicas = replicas
+        self._own = own
+        self._spec = spec
+        self._after = after
+        self._outbox = outbox
+        self._folder = folder
+        self._without_manifest: set[str] = set()
+        self._is_stopped = False
+        self.outboxes: dict[str, Outbox] = {}
+
+    def stop_stream(self) -> None:
+        """Send no more splits of origins whose manifests are not cut (StreamOutbox.finish)."""
+        self._is_stopped = True
+        for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
+            self.outboxes.pop(origin).close()
+
+    def away(self) -> set[str]:
+        """Return the names of the replicas that have not answered for ``after`` seconds."""
+        return {r.name for r in self._replicas.all if r.unavailable_seconds() > self._after}
+
+    def update(self, away: set[str]) -> set[str]:
+        """Adopt the origins that are away, and release those that have returned.
+
+        Return the origins that cannot be adopted, because this host's replica lacks their manifest.
+        Raises Unavailable.
+        """
+        adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
+        adopted = set(filter(self._is_allowed, adopted))
+        for origin in self.outboxes.keys() - adopted:
+            log.info("%s: %s is back, its splits are its own again", self._spec.name, origin)
+            self.outboxes.pop(origin).close()
+        return {origin for origin in sorted(adopted) if not self._adopt(origin)}
+
+    def _is_allowed(self, origin: str) -> bool:
+        """Return True if repair is automatic, or was typed during the origin's present absence."""
+        if not self._spec.manual_repair:
+            return True
+        gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
+        return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
+
+    def _is_adopter(self) -> bool:
+        """Return True if files are shared and this host is the first origin that answers."""
+        present = [o for o in self._spec.origins if self._replicas.by_name[o].available()]
+        return self._spec.shared and self._own.name == min(present, default="")
+
+    def _adopt(self, origin: str) -> bool:
+        outbox = self.outboxes.get(origin)
+        known = outbox.manifest.revision if outbox else 0 if self._is_stopped else -1
+        try:
+            manifest = self._manifest(origin, known)
+        except ManifestError as error:
+            log.error("%s: %s: %s", self._spec.name, origin, error)
+            return False
+        if manifest is not None:
+            if outbox is not None:
+                outbox.close()
+            self.outboxes[origin] = self._outbox(origin, manifest)
+            self.outboxes[origin].share()
+            repairs.note_adopted(self._folder.path, origin)
+            log.warning("%s: %s is away, its splits are adopted", self._spec.name, origin)
+        elif outbox is None:
+            if origin not in self._without_manifest:
+                log.warning("%s: %s is away, its manifest is not here", self._spec.name, origin)
+            self._without_manifest.add(origin)
+            return False
+        return True
+
+    def _manifest(self, origin: str, revision: int) -> Manifest | None:
+        """Return the origin's manifest if it is later than ``revision``, -1 for none, else None."""
+        copy = self._own.job(self._spec.name).manifest_copy(origin)
+        if copy is not None:
+            return manifest_file.unpack(copy[1]) if copy[0] > revision else None
+        return self._folder.planned_manifest(origin) if revision < 0 else None

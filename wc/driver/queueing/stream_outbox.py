@@ -1,0 +1,147 @@
+"""The outbox of a stream: it enqueues each split when it is due (wc/stream/injector.py)."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from wc.core import bitmap
+from wc.core.config import Config
+from wc.crdt.status import JobStatus
+from wc.driver.queueing.outbox import Outbox
+from wc.driver.queueing.worker_scale import WorkerDemand, WorkerScale
+from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.jobs.spec import JobSpec
+from wc.jobs.stream import Stream
+from wc.stream.arrivals import Arrivals
+from wc.stream.injector import Injector
+from wc.stream.windows import Windows
+
+#: Seconds between two decisions about the number of workers; the same for closing windows.
+SCALE_SECONDS, WINDOW_SECONDS = 1.0, 0.5
+#: Seconds between two searches for splits that the queue has lost.
+REQUEUE_SECONDS = 2.0
+
+
+class StreamOutbox(Outbox):
+    """An Outbox that sends splits on a schedule, on the host of ``config``."""
+
+    manifest: StreamManifest
+
+    def __init__(self, *args: Any, spec: JobSpec, stream: Stream, config: Config) -> None:
+        super().__init__(*args)
+        is_own = self.origin == config.host
+        #: True if inputs may arrive that the manifest lacks.
+        self._grows = bool(stream.watch) and not self.manifest.revision
+        self._arrivals: Arrivals | None = None
+        if self._grows and is_own and self.origin == spec.origins[0]:
+            self._arrivals = Arrivals(stream.watch, spec.created, config.jobs / spec.name)
+            last = max(bitmap.members(self._settled_anywhere()), default=0)
+            self._arrivals.begin(self.manifest, last)
+        self.injector = Injector(
+            self._replicas,
+            self._home,
+            self._job,
+            self.origin,
+            self.manifest,
+            stream,
+            self._settled_anywhere,
+            # An adopter drops nothing: a split that one driver drops is not counted by any.
+            drops_when_full=stream.policy == "shed" and is_own,
+            arrivals=self._arrivals,
+            accepts_files=self._grows,
+        )
+        self._windows: Windows | None = None
+        if self._arrivals and stream.window:
+            known = {self.origin: self.manifest}
+            self._windows = Windows(
+                self._replicas, self._home, self._job, stream, known, known, self._archive
+            )
+        self._origins, self._closed_at = spec.origins, 0.0
+        self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
+        self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
+        self._running, self._looked = config.workers_per_host, 0.0
+        self._requeued_at, self._earlier_high = time.monotonic(), 0
+
+    def blocked_reason(self) -> str:
+        return self.injector.blocked_reason or super().blocked_reason()
+
+    def enqueue(self, high: int) -> bool:
+        if not self.injector.ident:
+            self.injector.start()
+        self._requeue_overdue(high)
+        self._close_windows()
+        if self._workers and time.monotonic() - self._looked >= SCALE_SECONDS:
+            self._looked = time.monotonic()
+            limit, (in_flight, _) = self.injector.max_inputs, self.injector.in_flight
+            self._running = self._demand.decide(in_flight, limit, self._running)
+            self._workers.request_workers(self._running)
+        return self.injector.finished and not self._grows  # a growing manifest is cut first
+
+    def _requeue_overdue(self, high: int) -> None:
+        """Put back lost splits while the stream runs: it may never stall, nor empty its queue.
+
+        Splits that were sent since the last search are left out, as most are still in flight.
+        """
+        if time.monotonic() - self._requeued_at >= REQUEUE_SECONDS:
+            self.requeue(min(self._earlier_high, high, self.manifest.total))
+            self._requeued_at, self._earlier_high = time.monotonic(), high
+
+    def _close_windows(self) -> None:
+        """Close the windows that are over, of a folder that this host watches."""
+        if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
+            self._closed_at = time.monotonic()
+            status = self._home.job(self._job).status(self._origins)
+            self._windows.close_until(status, self._arrivals.complete_until)
+
+    def figures(self) -> dict[str, Any]:
+        return self.injector.figures()
+
+    def retracted(self) -> int:
+        """Return the number of dropped splits, from the home replica. Raises Unavailable."""
+        store = self._home.job(self._job)
+        return store.status([self.origin]).origins[self.origin].retracted
+
+    @property
+    def has_ended(self) -> bool:
+        return self._grows and self.injector.finished
+
+    def finish(self) -> StreamManifest | None:
+        """Stop sending, and return the manifest that the stream ends with; None while another
+        origin may still send. The caller has closed the outboxes that it adopted.
+
+        An adopter sends this origin's splits by the same schedule, and may be ahead. A manifest
+        that ended before such a split would leave counts that belong to no input. So each driver
+        marks on its replica that it has stopped. Once all have, the manifest ends with the last
+        split that any of them has sent.
+        """
+        if self.manifest.revision:  # it was cut before
+            return self.manifest
+        self.injector.end()
+        if self._arrivals:
+            self._arrivals.take_last(self.manifest)
+        if self._grows:  # all inputs that have arrived count, and no adopter knows them
+            return self.manifest.truncated(self.manifest.total)
+        self._home.job(self._job).note_stopped()
+        statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins))
+        if any(status.published for status in statuses.values()):  # all was counted already
+            return self.manifest
+        sending = ", ".join(name for name in self._origins if not _has_stopped(name, statuses))
+        if sending:
+            self.injector.blocked_reason = (
+                f"the stream ends once it sees that {sending} stopped too"
+            )
+            return None
+        sent = [status.origins[self.origin].high for status in statuses.values()]
+        settled = max(bitmap.members(self._settled_anywhere()), default=0)
+        return self.manifest.truncated(max(*sent, settled, self.injector.done))
+
+    def close(self) -> None:
+        self.injector.end()
+        if self._arrivals:
+            self._arrivals.end()
+
+
+def _has_stopped(origin: str, statuses: dict[str, JobStatus]) -> bool:
+    own = statuses.get(origin)
+    return own is not None and bool(own.stats.get("stopped") or own.origins[origin].revision)

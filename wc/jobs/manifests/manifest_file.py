@@ -1,0 +1,140 @@
+"""A manifest as a file on its driver's disk, and as the copies that replicas keep.
+
+Each entry (manifest.py) is a line. The last line seals the file, so that damage is noticed.
+In a stream's manifest (stream_manifest.py) each input is a line; the first line has the
+schedule, from which the splits follow.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from wc.core.files import atomic_file
+from wc.core.redis_limits import LARGEST_VALUE
+from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, is_retracted
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.manifests.stream_manifest import StreamManifest
+
+#: Version 2 adds shared splits, version 3 streams. A manifest gets the lowest version that fits.
+VERSIONS = (1, 2, 3)
+
+
+def _row(entry: Entry) -> list[Any]:
+    """Return an entry's line: [path, size, mtime, compression, whole], or [[[path, size, mtime],
+    ...]] for files that share a split; true is appended once it is retracted."""
+    row = [*entry[:-1]] if isinstance(entry, InputFile) else [[file[:3] for file in entry]]
+    return [*row, True] if is_retracted(entry) else row
+
+
+def _entry(row: list[Any]) -> Entry:
+    if isinstance(row[0], str):
+        return InputFile(*row)
+    retracted = row[1:] == [True]
+    return tuple(InputFile(p, size, mtime, "none", False, retracted) for p, size, mtime in row[0])
+
+
+def _rows(manifest: Manifest) -> list[Any]:
+    """Return all lines but the last."""
+    if isinstance(manifest, StreamManifest):
+        stream = {
+            "schedule": msgspec.to_builtins(manifest.schedule),
+            "origin": [manifest.index, manifest.of],
+            "arrivals": manifest.arrivals,
+            "renamed": manifest.renamed,
+        }
+        inputs = [[*vars(file).values()] for file in manifest.inputs]
+        return [{"version": VERSIONS[2], "revision": manifest.revision, "stream": stream}, *inputs]
+    alone = all(isinstance(entry, InputFile) for entry in manifest.entries)
+    head = {
+        "version": VERSIONS[0] if alone else VERSIONS[1],
+        "split_bytes": manifest.split_bytes,
+        "revision": manifest.revision,
+    }
+    return [head, *map(_row, manifest.entries)]
+
+
+def _text(manifest: Manifest) -> bytes:
+    rows = [*_rows(manifest), {"sealed": manifest.total}]
+    return "".join(json.dumps(row) + "\n" for row in rows).encode()  # ASCII: all else is escaped
+
+
+def _stream(head: dict[str, Any], rows: list[Any], total: int) -> Manifest:
+    index, of = head["stream"]["origin"]
+    schedule = msgspec.convert(head["stream"]["schedule"], Schedule)
+    inputs = [FileSplit(*row) for row in rows]
+    if not (arrivals := head["stream"]["arrivals"]):
+        return StreamManifest(schedule, inputs, index, of, head["revision"], total)
+    manifest = StreamManifest(schedule, (), index, of, head["revision"])
+    for file, due in zip(inputs, arrivals, strict=True):
+        manifest.append(file, due)
+    for seq in head["stream"].get("renamed", ()):
+        manifest.retract_renamed(seq)
+    return manifest
+
+
+def _parse(text: bytes, where: str) -> Manifest:
+    try:
+        # All lines at once, as no string in JSON contains a newline.
+        rows = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
+        head, seal = rows[0], rows.pop()
+        if head["version"] not in VERSIONS:
+            raise ManifestError(
+                f"{where}: version {head['version']}, this reads "
+                f"{VERSIONS[0]} to {VERSIONS[-1]}; "
+                "run `fab provision` from the version that wrote it"
+            )
+        if "stream" in head:
+            manifest = _stream(head, rows[1:], seal["sealed"])
+        else:
+            manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head.get("revision", 0))
+        if seal != {"sealed": manifest.total}:
+            raise ValueError(f"sealed as {seal}, but its lines make {manifest.total} splits")
+    except (ValueError, KeyError, TypeError, IndexError) as error:
+        raise ManifestError(f"{where}: damaged ({error}); start the job anew") from None
+    return manifest
+
+
+def pack(manifest: Manifest) -> bytes:
+    """Pack a manifest as replicas store its copy: the file's text, compressed by zlib."""
+    return zlib.compress(_text(manifest), 6)
+
+
+def unpack(packed: bytes) -> Manifest:
+    """Return the manifest that ``pack`` has packed. Raises ManifestError."""
+    try:
+        text = zlib.decompress(packed)
+    except zlib.error as error:
+        raise ManifestError(f"a manifest's copy is damaged: {error}") from None
+    return _parse(text, "a manifest's copy")
+
+
+def write(path: Path, manifest: Manifest) -> None:
+    """Replace a manifest's file durably (atomic_file.py). Raises ManifestError if replicas
+    could not store its copy."""
+    text = _text(manifest)
+    if len(text) > LARGEST_VALUE and len(pack(manifest)) > LARGEST_VALUE:
+        raise ManifestError(
+            f"{manifest.files:,} files on one host: Redis stores a list of at most "
+            f"{LARGEST_VALUE:,} bytes; count them in several jobs, or put many into one file"
+        )
+    atomic_file.write(path, text)
+
+
+def read(path: Path) -> Manifest:
+    """Read a manifest. Raises ManifestError, or FileNotFoundError if there is none."""
+    return _parse(path.read_bytes(), str(path))
+
+
+def revision(path: Path) -> int:
+    """Read the revision of a manifest file from its first line. Raises as ``read`` does."""
+    with path.open(encoding="utf-8") as lines:
+        try:
+            return int(json.loads(next(lines)).get("revision", 0))
+        except (ValueError, AttributeError, StopIteration) as error:
+            raise ManifestError(f"{path}: damaged ({error}); start the job anew") from None

@@ -1,0 +1,167 @@
+"""A stream's manifest: an origin's inputs, and the schedule by which they become splits.
+
+The two determine each split's inputs and due time. So nothing grows while a stream runs, and a
+driver that restarts, or adopts the origin, computes the same splits. Small files that are due in
+the same tick share a split.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right, insort
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
+
+from wc.core import bitmap
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.schedule import TICK, Schedule
+from wc.jobs.manifests.small_files import SHARED_BYTES
+from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
+
+#: Maximum number of files in a shared split: most files that are due together fit into one.
+SHARED_FILES = 256
+
+
+class StreamManifest(Manifest):
+    """The manifest of origin ``index`` of ``of``. Each input counts whole, as often as it is due.
+
+    ``total``: number of splits of a stream that was ended early.
+    """
+
+    def __init__(
+        self,
+        schedule: Schedule,
+        inputs: Sequence[FileSplit],
+        index: int,
+        of: int,
+        revision: int = 0,
+        total: int | None = None,
+    ) -> None:
+        super().__init__(1, (), revision)
+        self.schedule, self.inputs, self.index, self.of = schedule, list(inputs), index, of
+        #: For a watched folder: each input's arrival, seconds after the schedule began; and each
+        #: file's latest split.
+        self.arrivals: list[float] = []
+        self._latest: dict[str, int] = {}
+        #: Splits of files that were renamed, and so count under another name.
+        self.renamed: list[int] = []
+        #: Due time of each split, seconds after the schedule began.
+        self.due = array("d")
+        # Running totals of inputs and bytes: before each split, and at last of all splits.
+        self._inputs, self._bytes = array("Q", [0]), array("Q", [0])
+        self._plan()
+        self.total = len(self.due) if total is None else min(total, len(self.due))
+        self.total_bytes = self._bytes[self.total]
+
+    def _plan(self) -> None:
+        begin, limit = 0, 1 << 62 if self.schedule.loop and self.inputs else len(self.inputs)
+        for tick, number in self.schedule.due(self.index, self.of):
+            if begin >= limit:
+                return
+            end = min(begin + number, limit)
+            inputs = [self.inputs[index % len(self.inputs)] for index in range(begin, end)]
+            self._add(inputs, tick * TICK)
+            begin = end
+
+    def _add(self, inputs: Iterable[FileSplit], due: float) -> None:
+        """Append the splits of inputs that are due together."""
+        joins = size = 0  # files and bytes of the last split, if more may join it
+        for file in inputs:
+            alone = file.compression != "none" or file.length < file.size
+            if not alone and 0 < joins < SHARED_FILES and size + file.length <= SHARED_BYTES:
+                joins, size = joins + 1, size + file.length
+                self._inputs[-1] += 1
+                self._bytes[-1] += file.length
+            else:
+                joins, size = 0 if alone else 1, file.length
+                self.due.append(due)
+                self._inputs.append(self._inputs[-1] + 1)
+                self._bytes.append(self._bytes[-1] + file.length)
+
+    def append(self, file: FileSplit, due: float) -> None:
+        """Add a file that arrived ``due`` seconds after the schedule began, as a split of its own.
+        An earlier version of the file is retracted."""
+        if (earlier := self._latest.get(file.path)) is not None:
+            insort(self._retracted, earlier)
+        self.inputs.append(file)
+        self.arrivals.append(due)
+        self._add([file], due)
+        self._latest[file.path] = self.total = len(self.due)
+        self.total_bytes = self._bytes[self.total]
+
+    def latest(self, path: str) -> int:
+        """Return the split of the latest version of a file that has arrived; 0 without one."""
+        return self._latest.get(path, 0)
+
+    def contains(self, file: FileSplit) -> bool:
+        """Return True if this version of a file is the latest that has arrived."""
+        seq = self.latest(file.path)
+        return seq > 0 and self.inputs[seq - 1] == file
+
+    def retract_renamed(self, seq: int) -> None:
+        """Retract the split of a file that has another name now, unless a later version has."""
+        self.renamed.append(seq)
+        path = self.inputs[seq - 1].path
+        if self.latest(path) == seq:
+            del self._latest[path]
+            insort(self._retracted, seq)
+
+    def truncated(self, total: int) -> StreamManifest:
+        """Return the next revision, which ends after the first ``total`` splits."""
+        revised = copy(self)
+        revised.revision, revised.total = self.revision + 1, total
+        revised.total_bytes = self._bytes[total]
+        return revised
+
+    @property
+    def files(self) -> int:
+        return self._inputs[self.total]
+
+    @property
+    def unsent(self) -> int:
+        """Number of inputs that the stream ended before; 0 if it repeats them."""
+        return 0 if self.schedule.loop else max(0, len(self.inputs) - self.files)
+
+    def inputs_until(self, seq: int) -> int:
+        return self._inputs[seq]
+
+    def bytes_until(self, seq: int) -> int:
+        """Return the number of bytes in splits 1..seq."""
+        return self._bytes[seq]
+
+    def due_before(self, seconds: float) -> int:
+        """Return the last split due in the first ``seconds`` of the schedule; 0 if none is."""
+        return min(self.total, bisect_left(self.due, seconds - TICK / 2))
+
+    def due_until(self, now: float) -> int:
+        """Return the last split due by ``now``, seconds since the epoch; 0 if none is."""
+        return min(self.total, bisect_right(self.due, now - self.schedule.begins))
+
+    def due_at(self, seq: int) -> float:
+        """Return a split's due time, seconds since the epoch."""
+        return self.schedule.begins + self.due[seq - 1]
+
+    def _inputs_of(self, seq: int) -> list[FileSplit]:
+        indices = range(self._inputs[seq - 1], self._inputs[seq])
+        return [self.inputs[index % len(self.inputs)] for index in indices]
+
+    def split(self, seq: int) -> Split:
+        if not 1 <= seq <= self.total:
+            raise IndexError(f"split {seq} of {self.total}")
+        first, *others = self._inputs_of(seq)
+        if not others:
+            return first
+        return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in (first, *others)))
+
+    def splits(self, first: int, last: int) -> Iterator[tuple[int, Split]]:
+        for seq in range(first, min(last, self.total) + 1):
+            yield seq, self.split(seq)
+
+    def counted(self, without: bytes) -> Counter[FileSplit]:
+        """Return how often each input counts. ``without``: bitmap of splits that do not count."""
+        times: Counter[int] = Counter()  # by the input's index
+        for seq in range(1, self.total + 1):
+            if not bitmap.contains(without, seq):
+                times.update(i % len(self.inputs) for i in range(*self._inputs[seq - 1 : seq + 1]))
+        return Counter({self.inputs[index]: number for index, number in times.items()})

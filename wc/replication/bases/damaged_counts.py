@@ -1,0 +1,74 @@
+"""Removes counts with a wrong checksum from a replica.
+
+The replica then lacks their dots. Repair copies these from another replica, or their splits are
+counted again. Deltas of another version stay: only their input could replace them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from functools import partial
+
+from wc.backends.redis.result_store import ResultStore
+from wc.core import bitmap
+from wc.core.flow.delta_batches import Fetch, batches
+from wc.counts.compressed import is_damaged
+from wc.crdt.dot_sets import DotSets
+
+log = logging.getLogger(__name__)
+
+
+def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
+    """Verify all counts of a job on one replica, and remove damaged ones. Return the number of dots
+    that leave the replica. Raises Unavailable."""
+    lost = 0
+    for origin in origins:
+        dots, base = store.base(origin)
+        inside = bitmap.difference(bitmap.truncated(dots.retracted, dots.through), dots.excluded)
+        deltas = _damaged(store.delta_seqs(origin), partial(store.stored_deltas, origin))
+        negatives = _damaged(list(bitmap.members(inside)), partial(store.negatives, origin))
+        has_bad_base = base is not None and is_damaged(base)
+        if deltas or negatives or has_bad_base:
+            lost += _remove(store, job, origin, deltas, negatives, base=has_bad_base)
+    return lost
+
+
+def sound_deltas(
+    store: ResultStore, job: str, origin: str, seqs: Sequence[int]
+) -> list[bytes | None]:
+    """Return the deltas that ``store.stored_deltas`` does, without damaged ones, which are removed
+    from the replica."""
+    deltas = store.stored_deltas(origin, seqs)
+    found = zip(seqs, deltas, strict=True)
+    if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
+        _remove(store, job, origin, sorted(damaged))
+    return [None if seq in damaged else d for seq, d in zip(seqs, deltas, strict=True)]
+
+
+def sound_base(store: ResultStore, job: str, origin: str) -> tuple[DotSets, bytes | None]:
+    """Return what ``store.base`` does; without the base if it is damaged, and removed."""
+    dots, base = store.base(origin)
+    if base is not None and is_damaged(base):
+        _remove(store, job, origin, base=True)
+        return dots, None
+    return dots, base
+
+
+def _remove(
+    store: ResultStore,
+    job: str,
+    origin: str,
+    deltas: Sequence[int] = (),
+    negatives: Sequence[int] = (),
+    *,
+    base: bool = False,
+) -> int:
+    store.discard(origin, deltas, negatives, base=base)
+    lost = store.recheck(origin)
+    log.error("%s: a replica had damaged counts of %d dots of %s", job, lost, origin)
+    return lost
+
+
+def _damaged(seqs: Sequence[int], fetch: Fetch) -> list[int]:
+    return [seq for batch in batches(seqs, fetch) for seq, packed in batch if is_damaged(packed)]

@@ -1,0 +1,37 @@
+"""Searches for deltas in the host's archive and on the replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from wc.backends.api import Unavailable
+from wc.backends.redis.replica import Replica
+from wc.backends.replica_set import ReplicaSet
+from wc.replication.bases.delta_archive import Archive
+
+
+def search_deltas(
+    replicas: Iterable[Replica], job: str, origin: str, seqs: list[int], archive: Archive | None
+) -> dict[int, bytes]:
+    """Return the deltas that the archive or a replica has, by seq. Never raises for a lost
+    replica."""
+    deltas = archive.get(origin, seqs) if archive is not None and seqs else {}
+    for replica in replicas:
+        if missing := [seq for seq in seqs if seq not in deltas]:
+            with suppress(Unavailable):
+                answers = replica.job(job).contents(origin, missing)
+                deltas |= {s: d for s, d in zip(missing, answers, strict=True) if d is not None}
+    return deltas
+
+
+def lacking_deltas(
+    replicas: ReplicaSet, job: str, origin: str, seqs: list[int], archive: Archive
+) -> list[int]:
+    """Return those of these dots that this host cannot retract: they are inside a replica's base,
+    and neither a replica nor this host's archive has their deltas."""
+    answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
+    through = max((dots.through for dots in answers.values()), default=0)
+    inside = [seq for seq in seqs if seq <= through]
+    deltas = search_deltas(replicas.available(), job, origin, inside, archive)
+    return [seq for seq in inside if seq not in deltas]

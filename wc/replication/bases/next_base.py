@@ -1,0 +1,82 @@
+"""The sum that becomes an origin's next base: its present base, and the deltas that follow."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from wc.backends.redis.result_store import ResultStore
+from wc.core import bitmap
+from wc.core.flow.delta_batches import batches
+from wc.core.redis_limits import LARGEST_VALUE
+from wc.counts import compressed, kernel
+from wc.crdt.dot_sets import dot_digest, xor
+from wc.replication.bases.delta_archive import Archive
+
+
+class BaseChanged(Exception):
+    """The replica changed during the fold: it returned to a checkpoint, or another process has
+    compacted it. A later compaction tries again."""
+
+
+class BaseTooLarge(Exception):
+    """Redis cannot store the base. The deltas stay, and take more memory."""
+
+
+class NextBase:
+    """The sum of an origin's dots 1..``through`` without the ``excluded`` ones, and the ``digest``
+    of all these dots. It begins as the base in ``store``. After an exception it is useless."""
+
+    def __init__(self, store: ResultStore, origin: str, archive: Archive) -> None:
+        self._store, self._origin, self._archive = store, origin, archive
+        self._tally = kernel.new_tally()
+        dots, base = store.base(origin)
+        self.through, self.excluded, self.digest = dots.base
+        if self.through:
+            if base is None:
+                raise BaseChanged
+            self._tally.add(base)
+
+    def advance(self, through: int, excluded: bytes) -> None:
+        """Archive and add the deltas up to ``through``, and subtract those that are now excluded.
+
+        Raises BaseChanged, DeltaError, and what the archive and the replica raise.
+        """
+        if through < self.through or any(bitmap.difference(self.excluded, excluded)):
+            raise BaseChanged
+        store, origin = self._store, self._origin
+        fresh = range(self.through + 1, through + 1)
+        contained = bitmap.truncated(bitmap.difference(excluded, self.excluded), self.through)
+        missing = len(fresh) + bitmap.count(contained)
+        for deltas in batches(fresh, partial(store.stored_deltas, origin)):
+            self._archive.add(origin, deltas)
+            for seq, stored in deltas:
+                self.digest = xor(self.digest, dot_digest(origin, seq, stored))
+            live = (stored for seq, stored in deltas if not bitmap.contains(excluded, seq))
+            self._tally.add(*map(compressed.expand, live))
+            missing -= len(deltas)
+        for deltas in batches(list(bitmap.members(contained)), partial(store.contents, origin)):
+            for _, delta in deltas:
+                self._tally.subtract(delta)
+            missing -= len(deltas)
+        if missing:
+            raise BaseChanged
+        self.through, self.excluded = through, excluded
+
+    def pack(self) -> bytes:
+        """Return the sum as a delta. Raises BaseTooLarge."""
+        packed = self._tally.pack()
+        if len(packed) > LARGEST_VALUE:
+            raise BaseTooLarge(
+                f"the sum of {self._origin} has {len(self._tally):,} words and takes "
+                f"{len(packed):,} bytes, Redis stores {LARGEST_VALUE:,}; its splits stay separate "
+                "and take more memory"
+            )
+        return packed
+
+
+def archive_covered(store: ResultStore, origin: str, through: int, archive: Archive) -> None:
+    """Archive the deltas that a replica has beside its base, which covers dots 1..``through``. It
+    may have got that base whole, from another replica or a state file."""
+    covered = [seq for seq in store.delta_seqs(origin) if seq <= through]
+    for deltas in batches(covered, partial(store.stored_deltas, origin)):
+        archive.add(origin, deltas)
