@@ -10,12 +10,12 @@ import warnings
 from collections.abc import Generator, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import pytest
 
 if TYPE_CHECKING:
-    from faultline import Cluster
+    from faultline.api import Cluster
     from faultline.testing.session import Clusters, SessionCluster  # noqa: F401 - in USED
 
 FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
@@ -52,9 +52,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.fixture(scope="session")
 def _faultline_clusters() -> Iterator[Clusters]:
+    from faultline.api import Cluster  # noqa: PLC0415
     from faultline.testing.session import Clusters  # noqa: PLC0415
 
-    with closing(Clusters()) as clusters:
+    with closing(Clusters(Cluster)) as clusters:
         yield clusters
 
 
@@ -69,7 +70,7 @@ def faultline_cluster(
     """
     request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
     with session.test() as cluster:
-        yield cluster
+        yield cast("Cluster", cluster)
     if exits := session.exits():
         text = "\n".join(["a program ended by itself:", *exits[:SHOWN_EXITS]])
         more = f"\nand {len(exits) - SHOWN_EXITS:,} more" * (len(exits) > SHOWN_EXITS)

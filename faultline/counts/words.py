@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NotRequired, cast
 
 from faultline.counts import each_replica
-from faultline.jobs import option_values
+from faultline.jobs.progress.top_words import ask_top, table
 from faultline.jobs.state.job_state import JobState, ask, job_state, latest
 from faultline.replicas.read_repair import Repair, repair_lines
 from faultline.wc_client.hosts import Cluster
 from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import plural
 from provision.reporting.result import Result, reasons
-from wc.core.records import TopWords, Words
+from wc.core.records import Words
 
 
 class Counts(Words):
@@ -39,7 +39,7 @@ def top(
     side by side. A limit of 0 means all."""
     with Cluster(inventory) as cluster:
         name, state = _state(cluster, job)
-        words = _top(cluster, name, limit, hosts, *["--repair"] * repair)
+        words = ask_top(cluster, name, limit, hosts, *["--repair"] * repair)
         answer = _joined(words, _state(cluster, name)[1] if repair else state)
         if each:
             highest = each_replica.top(cluster, name, limit, hosts)
@@ -59,23 +59,6 @@ def count(
         if each:
             answer["replicas"] = each_replica.count(cluster, name, words, hosts)
     return _result(answer)
-
-
-def first_words(cluster: Cluster, job: str, limit: int, best: Container[str] = ()) -> TopWords:
-    """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD. The hosts
-    named in ``best`` are asked first."""
-    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
-    number = (
-        0 if limit == option_values.EVERY_WORD else max(1, limit)
-    )  # to a host, 0 means all words
-    answer = _top(cluster, job, number, hosts)
-    return answer | {"words": answer["words"][:limit]}
-
-
-def _top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
-    words = ("top", "--job", job, "--limit", str(limit), *more)
-    answer: TopWords = cluster.first(lambda host: cluster.ask(host, *words), hosts)
-    return answer
 
 
 def _state(cluster: Cluster, job: str) -> tuple[str, JobState | None]:
@@ -130,12 +113,6 @@ def title(answer: Counts) -> Iterator[str]:
     yield from (f"  waits for {reason}" for reason in answer["waits_for"])
     if not answer["waits_for"] and "replicas" not in answer:  # else it waits for these hosts
         yield from (f"  without {name} ({why})" for name, why in answer["unreachable"].items())
-
-
-def table(words: list[tuple[str, int]]) -> Iterator[object]:
-    from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - programs need no tables
-
-    yield word_table(words)
 
 
 def absence_lines(answer: Words) -> list[str]:

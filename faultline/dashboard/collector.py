@@ -8,7 +8,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from faultline.counts.words import first_words
+from faultline.jobs.progress.top_words import first_words
 from faultline.jobs.progress.workers import Batch
 from faultline.observe.status import snapshot
 from faultline.observe.status.gathering import compose

@@ -23,7 +23,8 @@ from provision.reporting.exit_codes import CommandError
 PYTHON = (sys.executable, "-P", "-W", "ignore::DeprecationWarning")
 SERVER = (
     f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
-    " from faultline.dispatch.command_server import main; main(int(sys.argv[1]))"
+    " from faultline.api import COMMANDS; from faultline.dispatch.command_server import main;"
+    " main(int(sys.argv[1]), COMMANDS)"
 )
 
 

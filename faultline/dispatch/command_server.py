@@ -12,12 +12,12 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import partial
 from importlib import import_module
 
-from faultline.api import COMMANDS
 from faultline.faults import host_here
-from faultline.tasks.command import Reply
+from faultline.tasks.command import Command, Reply
 from provision.connect.loopback import LoopbackConnector
 from provision.reporting.exit_codes import Interrupted, handle_interruptions
 from wc.core import forks
@@ -37,7 +37,7 @@ OPERATIONS = (
 )
 
 
-def main(control: int) -> None:
+def main(control: int, commands: Mapping[str, Command]) -> None:
     if os.fork():
         os._exit(0)  # the program gets no child that it has not started itself
     for module in FAULTS:
@@ -45,7 +45,7 @@ def main(control: int) -> None:
     LoopbackConnector.shortcut = staticmethod(host_here.run)
     door = socket.socket(fileno=control)
     door.settimeout(None)
-    forks.serve(door, _clients(door), _run, b"1", signal.SIGTERM)
+    forks.serve(door, _clients(door), partial(_run, commands), b"1", signal.SIGTERM)
 
 
 def _clients(control: socket.socket) -> Iterator[socket.socket]:
@@ -58,7 +58,7 @@ def _clients(control: socket.socket) -> Iterator[socket.socket]:
             import_module(f"faultline.{module}")
 
 
-def _run(_: bytes) -> int:
+def _run(commands: Mapping[str, Command], _: bytes) -> int:
     request = json.load(sys.stdin)
     os.chdir(request["folder"])
     os.environ.clear()
@@ -71,7 +71,7 @@ def _run(_: bytes) -> int:
         os.dup2(2, 1)
         try:
             handle_interruptions()
-            reply = COMMANDS[request["name"]].reply(request["inventory"], request["options"])
+            reply = commands[request["name"]].reply(request["inventory"], request["options"])
         except KeyboardInterrupt:
             reply = Reply.of_error(Interrupted())
         json.dump(vars(reply), replies)

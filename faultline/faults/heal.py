@@ -17,7 +17,7 @@ from provision.reporting.result import Listener
 CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 
 
-def end_and_prove(
+def heal(
     inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
 ) -> Report[Healed]:
     """End the faults with these IDs; without any, all partitions, or ``every`` fault."""

@@ -8,11 +8,11 @@ from dataclasses import asdict
 from functools import partial
 from typing import TypedDict
 
-from faultline.counts.words import table
 from faultline.jobs.planning.revisions import Revision
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress.job_progress import follow
 from faultline.jobs.progress.job_results import dead_lines, figures, revision_line
+from faultline.jobs.progress.top_words import table
 from faultline.jobs.start_job import JobResult, ended, final_words, incomplete, warning
 from faultline.jobs.state import finding
 from faultline.wc_client.hosts import Cluster

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, TypedDict, cast
 
-from faultline.counts.words import table
 from faultline.jobs.planning.specifying import Request
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import Progress, follow
 from faultline.jobs.progress.recording import try_to_record
+from faultline.jobs.progress.top_words import table
 from faultline.jobs.start_job import final_words, incomplete
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError

@@ -10,13 +10,13 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
-from faultline.counts.words import first_words, table
 from faultline.jobs.planning import commit_variants, revisions, submission
 from faultline.jobs.planning.specifying import Request
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
 from faultline.jobs.progress.job_results import Figures, figures, outdated_line, summary_lines
+from faultline.jobs.progress.top_words import first_words, table
 from faultline.jobs.state import job_list
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import sample

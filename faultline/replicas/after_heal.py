@@ -1,34 +1,25 @@
-"""`fab heal`: end faults, and say what partitions have left behind."""
+"""The last step of `fab heal`: report how far the replicas drifted apart in the partition."""
 
 from __future__ import annotations
 
 import time
 
 from faultline.faults.answers import Healed
-from faultline.faults.heal import end_and_prove
 from faultline.faults.report import Report
 from faultline.jobs.state.job_state import ask, job_state, latest
 from faultline.wc_client.drift import missing_text
 from faultline.wc_client.hosts import Cluster
 from provision.inventory.model import Inventory
-from provision.reporting.result import Listener, Result
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
 #: manual repair, what they commit in these seconds would be missing after the next read repair.
 PROBE_SECONDS = 3.0
 
 
-def heal(
-    inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
-) -> Result[Healed]:
-    report = end_and_prove(inventory, listener, ids, every=every)
-    if report.answer.get("reachable") and len(inventory.replicas) > 1:
-        _tell_drift(inventory, report)
-    return report.result()
-
-
-def _tell_drift(inventory: Inventory, report: Report[Healed]) -> None:
-    """Say how far the replicas of the latest job are apart, and what mends that."""
+def report_drift(inventory: Inventory, report: Report[Healed]) -> None:
+    """Add to the report of `heal` how many splits of the latest job each replica is missing."""
+    if not report.answer.get("reachable") or len(inventory.replicas) < 2:
+        return
     with Cluster(inventory) as cluster:
         answers = ask(cluster, "")
         job = job_state(latest(answers.values()), answers)

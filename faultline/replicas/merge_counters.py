@@ -1,4 +1,4 @@
-"""Bring replicas together: by read repair, by a merge, or through a state file."""
+"""`fab merge-counters`: merge replicas into others, directly or through a state file."""
 
 from __future__ import annotations
 
@@ -8,9 +8,8 @@ from pathlib import Path
 from typing import Any, TypedDict, cast
 
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
-from faultline.replicas import read_repair as repairing
 from faultline.replicas import state_file
-from faultline.replicas.read_repair import Repair, repair_lines
+from faultline.replicas.read_repair import Repair, repair_replicas, unreachable_lines
 from faultline.wc_client.hosts import Cluster, HostError
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
@@ -32,37 +31,14 @@ class Transfer(TypedDict, total=False):
     targets: dict[str, dict[str, Any]]
 
 
-def read_repair(
-    inventory: Inventory,
-    job: str,
-    sources: Sequence[str],
-    targets: Sequence[str],
-    listener: Listener,
-    *,
-    check: bool,
-) -> Result[Repair]:
-    """Repair a job, or all for "". Without ``sources`` or ``targets``, all replicas are."""
-    with Cluster(inventory) as cluster:
-        if job:
-            from faultline.jobs.state import finding  # noqa: PLC0415 - slow
-
-            job = finding.require(cluster, job).name
-        with listener.activity() as report:
-            report("comparing the replicas" if check else "comparing and repairing the replicas")
-            answer = repairing.read_repair(cluster, job, sources, targets, check=check)
-    without_tables = "; ".join(repair_lines(answer | {"before": {}}, check=check))
-    failed = "" if answer["converged"] else without_tables
-    return Result(answer, repair_lines(answer, check=check), failed)
-
-
 def merge(
     inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
 ) -> Result[Repair]:
     with Cluster(inventory) as cluster:
-        answer = repairing.read_repair(cluster, job, sources, targets, check=False)
+        answer = repair_replicas(cluster, job, sources, targets, check=False)
     if job and not answer["jobs"]:
         raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
-    lines = state_file.between_lines(answer, sources, targets)
+    lines = _between_lines(answer, sources, targets)
     verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
     return Verdict(verdict, "").result(answer, lines)
 
@@ -104,3 +80,23 @@ def _with_file(inventory: Inventory, path: Path) -> Iterator[Cluster]:
             yield cluster
     except OSError as error:
         raise CommandError(f"{error.filename or path}: {error.strerror}") from error
+
+
+def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
+    """Describe a merge between replicas, in lines of text."""
+    from_, to = ", ".join(sources), ", ".join(targets)
+    jobs = ", ".join(answer["jobs"]) or "no job yet"
+    copied = plural(answer["copied"], "dot")
+    lines = [f"{jobs}: copied {copied} from {from_} to {to}, {format_size(answer['bytes'])}"]
+    if answer["unreachable"]:
+        lines += unreachable_lines(answer, "merge")
+    elif answer["left"]:
+        lines.append(f"{plural(answer['left'], 'dot')} could not be copied; merge again")
+    else:
+        lines.append(f"{to}: nothing of {from_} is missing there")
+    replicas = ", ".join(dict.fromkeys([*sources, *targets]))
+    if answer["agreed"]:
+        lines.append(f"{replicas} hold the same")
+    elif not answer["unreachable"]:  # else nobody knows
+        lines.append(f"{replicas} differ")
+    return lines

@@ -1,4 +1,8 @@
-"""Read repair, started from the controller on a host that reaches all replicas, if there is one."""
+"""`fab read-repair`: compare the replicas, and copy the splits that some of them are missing.
+
+The controller picks a host that reaches all replicas and prints its answer. The comparison runs
+on that host, in wc/replication/read_repair.py.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import NotRequired, cast
 
 from faultline.wc_client.hosts import Cluster, HostError
+from provision.inventory.model import Inventory
 from provision.reporting.formats import (
     columns,
     format_duration,
@@ -16,6 +21,7 @@ from provision.reporting.formats import (
     printable,
     short_digest,
 )
+from provision.reporting.result import Listener, Result
 from wc.core.records import RepairResult, Side
 
 
@@ -32,6 +38,29 @@ class Repair(RepairResult):
 
 
 def read_repair(
+    inventory: Inventory,
+    job: str,
+    sources: Sequence[str],
+    targets: Sequence[str],
+    listener: Listener,
+    *,
+    check: bool,
+) -> Result[Repair]:
+    """Repair one job, or all if ``job`` is "". Sources and targets default to all replicas."""
+    with Cluster(inventory) as cluster:
+        if job:
+            from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
+
+            job = finding.require(cluster, job).name
+        with listener.activity() as report:
+            report("comparing the replicas" if check else "comparing and repairing the replicas")
+            answer = repair_replicas(cluster, job, sources, targets, check=check)
+    without_tables = "; ".join(repair_lines(answer | {"before": {}}, check=check))
+    failed = "" if answer["converged"] else without_tables
+    return Result(answer, repair_lines(answer, check=check), failed)
+
+
+def repair_replicas(
     cluster: Cluster, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
 ) -> Repair:
     """Compare the replicas and copy missing dots. Raises HostError.

@@ -1,6 +1,6 @@
-"""Merging replicas: from some into others, into a state file, or from a state file.
+"""Export a replica to a state file, and merge such a file into replicas.
 
-Hosts do the work (``python -m wc repair``, ``export``, ``import``); this module transfers the
+Hosts do the work (``python -m wc export`` and ``import``); this module transfers the
 state file. On a host the file is temporary, and is removed even after a failure.
 """
 
@@ -10,11 +10,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from faultline.replicas.read_repair import Repair, unreachable_lines
 from faultline.wc_client.host_file import host_file
 from faultline.wc_client.hosts import Answer, Cluster, HostError
 from provision.inventory.model import Host
-from provision.reporting.formats import format_size, plural
+from provision.reporting.formats import plural
 from provision.user_files import user_file
 
 
@@ -68,26 +67,6 @@ def agree(answers: dict[str, Answer]) -> bool:
     states = [answer["digests"] for answer in answers.values()]
     whole = not any(answer["left"] for answer in answers.values())
     return whole and all(state == states[0] for state in states)
-
-
-def between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
-    """Describe a merge between replicas, in lines of text."""
-    from_, to = ", ".join(sources), ", ".join(targets)
-    jobs = ", ".join(answer["jobs"]) or "no job yet"
-    copied = plural(answer["copied"], "dot")
-    lines = [f"{jobs}: copied {copied} from {from_} to {to}, {format_size(answer['bytes'])}"]
-    if answer["unreachable"]:
-        lines += unreachable_lines(answer, "merge")
-    elif answer["left"]:
-        lines.append(f"{plural(answer['left'], 'dot')} could not be copied; merge again")
-    else:
-        lines.append(f"{to}: nothing of {from_} is missing there")
-    replicas = ", ".join(dict.fromkeys([*sources, *targets]))
-    if answer["agreed"]:
-        lines.append(f"{replicas} hold the same")
-    elif not answer["unreachable"]:  # else nobody knows
-        lines.append(f"{replicas} differ")
-    return lines
 
 
 def file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:

@@ -14,10 +14,9 @@ from faultline.faults.recorded_faults import history
 from faultline.history.judges import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.verdict import Verdict
-from faultline.jobs.progress.recording import csv_text
 from faultline.runs.events import Event, event, of_fault
 from faultline.runs.folder import HISTORY, VERDICT, RunFolders
-from faultline.runs.seconds import PERCENTILES, percentiles
+from faultline.runs.seconds import PERCENTILES, csv_text, percentiles
 from provision.build.cache import version
 from provision.connect.hosts import Hosts, divided
 from provision.inventory.model import Inventory

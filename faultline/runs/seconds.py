@@ -196,3 +196,10 @@ def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | N
     until = list(accumulate(count for _, count in counts))
     ranks = (max(1, int(share / 100 * until[-1] + 0.5)) for share in shares)
     return [counts[bisect_left(until, rank)][0] / 1000 for rank in ranks]
+
+
+def csv_text(table: Sequence[Mapping[str, float | None]]) -> str:
+    lines = [",".join(table[0])] if table else []
+    for row in table:
+        lines.append(",".join("" if value is None else f"{value:.10g}" for value in row.values()))
+    return "".join(f"{line}\n" for line in lines)

@@ -441,6 +441,10 @@ class FaultCommands(Commands):
 
         Example: fab heal --all
         """
-        from faultline.replicas.after_heal import heal
+        from faultline.faults.heal import heal
+        from faultline.replicas.after_heal import report_drift
 
-        return heal(self._open(), self._listener, listed(only), every=all)
+        inventory = self._open()
+        report = heal(inventory, self._listener, listed(only), every=all)
+        report_drift(inventory, report)
+        return report.result()

@@ -171,7 +171,7 @@ class ResultCommands(Commands):
 
         Example: fab read-repair --from h1 --to h2,h3
         """
-        from faultline.replicas.merge_counters import read_repair
+        from faultline.replicas.read_repair import read_repair
 
         inventory = self._open_counting()
         sources = _replicas(inventory, "--from", from_ or None)

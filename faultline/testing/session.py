@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from faultline.api import Cluster
+from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy
 from faultline.faults.past_faults import exit_lines, lines
 from faultline.history.recording import LOG, wall_clock
@@ -37,8 +37,8 @@ MARGIN_SECONDS = 60
 
 
 class SessionCluster:
-    def __init__(self, inventory: Inventory) -> None:
-        self.cluster = Cluster(inventory.path)
+    def __init__(self, cluster: CoreCluster, inventory: Inventory) -> None:
+        self.cluster = cluster
         self._inventory = inventory
         self._began = wall_clock()
         self._verdicts: list[Verdict] = []
@@ -49,7 +49,7 @@ class SessionCluster:
         self._surroundings.refused.append((wall_clock(), reason))
 
     @contextmanager
-    def test(self) -> Iterator[Cluster]:
+    def test(self) -> Iterator[CoreCluster]:
         """End all faults, and start the user's own programs anew. Keep verdicts for the report."""
         self._began = wall_clock()
         self._verdicts, self._surroundings = [], surroundings(self.cluster)
@@ -129,7 +129,9 @@ def plain_errors() -> Iterator[None]:
 
 
 @contextmanager
-def session_cluster(path: Path | None) -> Iterator[SessionCluster]:
+def session_cluster(
+    cluster_class: type[CoreCluster], path: Path | None
+) -> Iterator[SessionCluster]:
     """Provision the cluster of an inventory, by default of the one that `fab` takes. Destroy it at
     the end, unless it was there before. Raises CommandError."""
     inventory = open_inventory(str(path) if path else None, reaches_hosts=False)
@@ -141,7 +143,7 @@ def session_cluster(path: Path | None) -> Iterator[SessionCluster]:
                 f"{inventory.path}: another pytest process uses its cluster. With pytest-xdist,"
                 " keep these tests in one process: pytest --dist loadgroup"
             ) from None
-        session = SessionCluster(inventory)
+        session = SessionCluster(cluster_class(inventory.path), inventory)
         stays = _exists(session.cluster, inventory)
         kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         if kills:  # `timeout 600 pytest` sends it: end as after Ctrl-C
@@ -169,7 +171,7 @@ def _outside(inventory: Inventory) -> dict[str, str]:
     }
 
 
-def _exists(cluster: Cluster, inventory: Inventory) -> bool:
+def _exists(cluster: CoreCluster, inventory: Inventory) -> bool:
     """Return True if a host runs, or has data on this machine, as after a reboot."""
     folder = Path(inventory.cluster_folder(inventory.hosts[0]))
     if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
@@ -181,8 +183,8 @@ def _exists(cluster: Cluster, inventory: Inventory) -> bool:
 class Clusters:
     """The clusters of a session. One runs at a time, as two inventories may have one name."""
 
-    def __init__(self) -> None:
-        self._stack = ExitStack()
+    def __init__(self, cluster_class: type[CoreCluster]) -> None:
+        self._stack, self._class = ExitStack(), cluster_class
         self._path: Path | None = None
         self._session: SessionCluster | BaseException | None = None
 
@@ -193,7 +195,7 @@ class Clusters:
             self._path = path
             try:
                 with plain_errors():
-                    self._session = self._stack.enter_context(session_cluster(path))
+                    self._session = self._stack.enter_context(session_cluster(self._class, path))
             except pytest.fail.Exception as error:
                 self._session = error
         if isinstance(self._session, BaseException):

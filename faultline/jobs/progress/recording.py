@@ -13,7 +13,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,7 +21,7 @@ from faultline.jobs.progress import job_progress, job_results
 from faultline.runs import recorded
 from faultline.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
 from faultline.runs.recorded import RunData
-from faultline.runs.seconds import PARTS, merged, seconds
+from faultline.runs.seconds import PARTS, csv_text, merged, seconds
 from faultline.wc_client.hosts import Cluster, HostError
 from provision.build.cache import version
 from provision.inventory.model import Inventory
@@ -145,10 +145,3 @@ def _shed(cluster: Cluster, spec: JobSpec) -> dict[str, str]:
         if not isinstance(answer, HostError):
             table.writerows(answer["dropped"])
     return {SHED: text.getvalue()}
-
-
-def csv_text(table: Sequence[Mapping[str, float | None]]) -> str:
-    lines = [",".join(table[0])] if table else []
-    for row in table:
-        lines.append(",".join("" if value is None else f"{value:.10g}" for value in row.values()))
-    return "".join(f"{line}\n" for line in lines)
