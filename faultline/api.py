@@ -134,4 +134,4 @@ class Cluster(CoreCluster, StudyCommands):
 #: The classes that declare commands, and all commands by name.
 GROUPS, COMMANDS = (*CoreCluster.__bases__, StudyCommands), Cluster.commands()
 if not IN_CHECKOUT:
-    output.Program.called("faultline", COMMANDS)
+    output.ProgramName.called("faultline", COMMANDS)

@@ -221,6 +221,6 @@ def run() -> None:
     is_installed = not IN_CHECKOUT or os.path.basename(sys.argv[0]) == "faultline"
     name = "faultline" if is_installed else "fab"
     _prepare()
-    output.Program.called(name, COMMANDS)
+    output.ProgramName.called(name, COMMANDS)
     program = Program(name=name, binary=name, config_class=Config)
     program.run([name, "--search-root", str(DATA), *sys.argv[1:]])

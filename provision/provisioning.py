@@ -27,14 +27,14 @@ from provision.host.secrets import Secrets, majority_hashes, missing_secrets
 from provision.host.site import Site, software
 from provision.inventory.model import Host, Inventory, InventoryError
 from provision.inventory.programs import shell_problems
-from provision.report import Reporter, Tally
+from provision.report import Reporter, StepCounts
 
 T = TypeVar("T")
 
 
 def provision(
     inventory: Inventory, hosts: list[Host], options: Options, reporter: Reporter
-) -> dict[str, Tally]:
+) -> dict[str, StepCounts]:
     """Bring `hosts` to the wanted state; return counts by host.
 
     A host's own failures are in its tally and do not stop the others. Raises ProvisionError,
@@ -44,7 +44,7 @@ def provision(
         raise InventoryError(problems)
     if inventory.cluster.disk and (reason := disk.refusal(inventory)):
         raise ProvisionError(reason)
-    tallies = {host.name: Tally() for host in hosts}
+    tallies = {host.name: StepCounts() for host in hosts}
     with cluster_lock(inventory.cluster.name), Hosts(inventory) as cluster:
         run = _Provisioning(cluster, options, reporter)
         if note := placement.note(inventory):
@@ -76,7 +76,7 @@ class _Provisioning:
         self.orphans: list[Host] = []
 
     def on_each(
-        self, work: Callable[[Host], T], hosts: list[Host], tallies: dict[str, Tally]
+        self, work: Callable[[Host], T], hosts: list[Host], tallies: dict[str, StepCounts]
     ) -> dict[str, T]:
         """Call `work` for these hosts, and return results. Failures are shown and counted in
         tallies."""
@@ -89,7 +89,7 @@ class _Provisioning:
                 results[name] = result
         return results
 
-    def prepare_machine(self, host: Host, tally: Tally) -> None:
+    def prepare_machine(self, host: Host, tally: StepCounts) -> None:
         """Install what this machine lacks, before its hosts are made: `ip` may be missing.
 
         `host` is the first of them, which counts this. Raises ProvisionError, ConnectorError.
@@ -116,7 +116,7 @@ class _Provisioning:
         return gather(connector, commands, outside=connector.lacks_network)
 
     def prepare(
-        self, hosts: list[Host], tallies: dict[str, Tally]
+        self, hosts: list[Host], tallies: dict[str, StepCounts]
     ) -> tuple[Secrets, dict[str, Facts]]:
         """Return the secrets that all hosts share, and the facts of the hosts that answer."""
         facts = self.on_each(self.facts, hosts, tallies)
@@ -126,7 +126,7 @@ class _Provisioning:
         others = [host for host in self.inventory.hosts if host not in hosts]
         all_facts = dict(facts)
         if facts and others and len(hashes) < len(USERS):
-            other_tallies = {other.name: Tally() for other in others}
+            other_tallies = {other.name: StepCounts() for other in others}
             all_facts |= self.on_each(self.facts, others, other_tallies)
             hashes = majority_hashes(self._in_order(all_facts), self._secret_path)
         silent = [host.name for host in self.inventory.hosts if host.name not in all_facts]
@@ -138,7 +138,7 @@ class _Provisioning:
             )
         return Secrets(hashes, lambda user, digest: self._fetch(all_facts, user, digest)), facts
 
-    def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, Tally]) -> None:
+    def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
         """Raise ProvisionError if servers that copy each other's data differ in their release.
 
         A replica cannot read the copy of a newer primary, and asks for it again for ever. Hosts
@@ -179,7 +179,7 @@ class _Provisioning:
                 " more: `fab destroy --orphans` removes it, if that was meant"
             )
 
-    def apply(self, host: Host, facts: Facts, secrets: Secrets, tally: Tally) -> None:
+    def apply(self, host: Host, facts: Facts, secrets: Secrets, tally: StepCounts) -> None:
         site = Site(self.inventory, host, secrets, self.orphans)
         plan = Plan(
             self.cluster.connector(host),
@@ -191,7 +191,7 @@ class _Provisioning:
         plan.apply(site.stages, facts, tally)
         self.reporter.step(host.name, "")
 
-    def await_programs(self, facts: dict[str, Facts], tallies: dict[str, Tally]) -> None:
+    def await_programs(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
         """Wait for the user's own programs, after all hosts have started theirs: they may need each
         other."""
         texts = {}
@@ -241,7 +241,7 @@ def _namespaces(
     hosts: list[Host],
     options: Options,
     reporter: Reporter,
-    tallies: dict[str, Tally],
+    tallies: dict[str, StepCounts],
 ) -> None:
     changed = namespaces.create(inventory, hosts, check=options.check)
     for name, tally in tallies.items():

@@ -48,7 +48,7 @@ class Recap(TypedDict):
 
 
 @dataclass
-class Tally:
+class StepCounts:
     """Counts of one host's actions; `error` is the first failure's message."""
 
     ok: int = 0
@@ -150,7 +150,7 @@ class Reporter:
         with self._lock:
             self.console.print(f"[yellow]note    [/] {escape(with_program_name(text))}")
 
-    def recap(self, tallies: dict[str, Tally]) -> Result[Recap]:
+    def recap(self, tallies: dict[str, StepCounts]) -> Result[Recap]:
         """Show one line for each host, in the form of Ansible's recap, and return the same."""
         width = max((len(name) for name in tallies), default=0)
         for name, tally in tallies.items():

@@ -8,7 +8,7 @@ from faultline.dispatch.command_line import parse
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.actions import end
 from faultline.faults.kind import LINKS
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.table import ended_by
 from faultline.tasks.command import Error
 from provision.inventory.units import Typed
@@ -31,7 +31,7 @@ def rehearse(inventory_path: Typed, scenario: Scenario, name: str) -> None:
             if kind.program != LINKS:
                 inventory = open_inventory(inventory_path, reaches_hosts=False)
                 host, process, worker = map(options.get, ("host", "process", "worker"))
-                end(Request(inventory, Listener(), host, process, worker, dry_run=True), kind)
+                end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), kind)
         except (Error, UsageError) as error:
             why = (isinstance(error, Error) and reason(error.answer)) or error
             raise UsageError(f"{name}: step {number}: run = {step.run!r}: {why}") from None

@@ -20,7 +20,7 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import FAIL
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.result import Listener
@@ -32,7 +32,7 @@ WORDS, MAX_PARALLEL_FAULTS = 20, 8
 HEAL_TRIES = 5
 
 
-class Run:
+class ChaosRun:
     """One run of a scenario. Its jobs' names begin with ``name``; ``show`` displays progress."""
 
     def __init__(
@@ -103,18 +103,20 @@ class Run:
 
     def _read(self, host: Host, work: Work) -> None:
         """Read the latest job on a host's replica every READ_SECONDS until the end."""
-        with Cluster(self._inventory) as cluster:
+        with WordCountHosts(self._inventory) as cluster:
             while not self._over.wait(READ_SECONDS):
                 for job in work.latest:
                     self._snapshot(cluster, host, "read", job, WORDS)
 
     def _read_all(self, kind: str, jobs: Sequence[str], words: int) -> None:
-        with Cluster(self._inventory) as cluster:
+        with WordCountHosts(self._inventory) as cluster:
             for host in self._inventory.replicas:
                 for job in jobs:
                     self._snapshot(cluster, host, kind, job, words)
 
-    def _snapshot(self, cluster: Cluster, host: Host, kind: str, job: str, words: int) -> None:
+    def _snapshot(
+        self, cluster: WordCountHosts, host: Host, kind: str, job: str, words: int
+    ) -> None:
         with self._history.operation(host.name, kind, job) as outcome:
             try:
                 command = ("snapshot", "--job", job, "--limit", str(words))

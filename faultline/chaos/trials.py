@@ -13,7 +13,7 @@ from pathlib import Path
 
 from faultline.chaos.checkers import READY
 from faultline.chaos.judgement import Judgement, judged
-from faultline.chaos.run import Run
+from faultline.chaos.run import ChaosRun
 from faultline.chaos.scenario import LONGEST, NONE, Scenario, Step
 from faultline.chaos.work import Files
 from faultline.history.shrinking import shrink
@@ -50,7 +50,7 @@ class Runner:
     def play(self, plan: Scenario, show: Show, *, shrinks: bool = False) -> Judgement:
         """Play and record a scenario. With ``shrinks``, find an invalid one's smallest part."""
         name, began = f"chaos-{secrets.token_hex(2)}", time.time()
-        history = Run(self.inventory, name, self.listener, show).play(plan, self.files).lines()
+        history = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files).lines()
         found = judged(folder_name(name, began), history)
         facts = {
             "name": name,

@@ -26,7 +26,7 @@ from faultline.jobs.state.finding import require
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
-from faultline.wc_client.hosts import Answer, Cluster, HostError
+from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -72,7 +72,7 @@ class _Recount(NamedTuple):
 
 
 def verify(
-    cluster: Cluster,
+    cluster: WordCountHosts,
     name: str,
     limit: int,
     report: Callable[[str], None],
@@ -131,7 +131,7 @@ def verify(
     return answer | {"verdict": verdict, "reason": "; ".join(failures)}
 
 
-def _changed_input(cluster: Cluster, spec: JobSpec) -> str:
+def _changed_input(cluster: WordCountHosts, spec: JobSpec) -> str:
     """Return why the input, not the replicas, may be the reason of differences that all replicas
     have; else ""."""
     try:
@@ -200,7 +200,7 @@ def _unfinished(name: str, replies: dict[str, HostState]) -> str:
 
 
 def _recount_job(
-    cluster: Cluster,
+    cluster: WordCountHosts,
     spec: JobSpec,
     report: Callable[[str, int], None],
     hosts: Sequence[Host],
@@ -222,7 +222,10 @@ def _recount_job(
 
 
 def recount(
-    cluster: Cluster, spec: JobSpec, report: Callable[[str, int], None], hosts: Sequence[Host]
+    cluster: WordCountHosts,
+    spec: JobSpec,
+    report: Callable[[str, int], None],
+    hosts: Sequence[Host],
 ) -> Counter[str]:
     """Count the words of a job's inputs, on these hosts. Raises HostError."""
     # Each origin recounts its own files; the first host recounts those of all other origins.
@@ -249,7 +252,11 @@ def recount(
 
 
 def _run_recount(
-    cluster: Cluster, spec: JobSpec, host: Host, options: list[str], report: Callable[[int], None]
+    cluster: WordCountHosts,
+    spec: JobSpec,
+    host: Host,
+    options: list[str],
+    report: Callable[[int], None],
 ) -> Answer:
     answer: Answer = {}
     for answer in cluster.stream(host, "recount", "--job", spec.name, *options):
@@ -259,7 +266,11 @@ def _run_recount(
 
 
 def _compare_table(
-    cluster: Cluster, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
+    cluster: WordCountHosts,
+    spec: JobSpec,
+    table: bytes | HostFile,
+    limit: int,
+    hosts: Sequence[Host],
 ) -> dict[str, Answer | HostError]:
     """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
@@ -272,7 +283,11 @@ def _compare_table(
 
 
 def compare(
-    cluster: Cluster, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
+    cluster: WordCountHosts,
+    spec: JobSpec,
+    expected: Counter[str],
+    limit: int,
+    hosts: Sequence[Host],
 ) -> dict[str, Answer | HostError]:
     """Compare each replica with `expected`. Return {"merged", "published", "different",
     "differences"} for each.
@@ -285,7 +300,7 @@ def compare(
 
 
 def _run_compare(
-    cluster: Cluster,
+    cluster: WordCountHosts,
     spec: JobSpec,
     expected: bytes | HostFile,
     options: list[str],

@@ -12,7 +12,7 @@ from faultline.history import verdict as verdicts
 from faultline.jobs.progress import recording
 from faultline.jobs.state import finding
 from faultline.jobs.stream import sample
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration, plural
@@ -23,7 +23,7 @@ def verify(
     inventory: Inventory, job: str, limit: int, without: Sequence[str], listener: Listener
 ) -> Result[Verdict]:
     started = time.monotonic()
-    with Cluster(inventory) as cluster, listener.activity() as report:
+    with WordCountHosts(inventory) as cluster, listener.activity() as report:
         report("recounting serially")
         answer = verifying.verify(cluster, job, limit, report, without)
         if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":

@@ -33,7 +33,7 @@ from faultline.tasks.options import flag
 from provision.build.cache import PACKAGES
 from provision.inventory.units import listed
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.output import Program
+from provision.reporting.output import ProgramName
 
 _START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
 #: Runs a command in a process of its own, whose output is that of a terminal's user.
@@ -122,7 +122,7 @@ class Dashboard:
             }
             text = text.replace("FAULTS", html.escape(json.dumps(faults)))
             text = text.replace("TOKEN", quote(self._token, safe="")).replace(
-                "PROGRAM", Program.name
+                "PROGRAM", ProgramName.name
             )
         headers = {"content-security-policy": POLICY, "referrer-policy": "no-referrer"}
         return Response(text, media_type=KINDS[file.suffix], headers=headers)

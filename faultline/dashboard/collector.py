@@ -14,7 +14,7 @@ from faultline.observe.status import snapshot
 from faultline.observe.status.gathering import compose
 from faultline.observe.timeline.chart import colour
 from faultline.runs.seconds import merged, percentiles
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
@@ -39,7 +39,7 @@ class Collector:
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
         self._over = threading.Event()
-        self._cluster = Cluster(inventory, may_only_run=True)
+        self._cluster = WordCountHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job, and its replicas' digests
         self._top: dict[str, Any] = {}
         #: The time at which a page last got an event, in monotonic seconds.

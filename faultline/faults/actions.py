@@ -10,8 +10,8 @@ from faultline.faults import remote
 from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.kind import ANY, HOST, FaultCommands, Kind
-from faultline.faults.options import Request
-from faultline.faults.report import A, Report
+from faultline.faults.options import FaultCall
+from faultline.faults.report import A, FaultReport
 from faultline.faults.targets import Target, select
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, results_or_raise
@@ -24,13 +24,13 @@ T = TypeVar("T")
 CommandsOf = Callable[[Target], FaultCommands]
 
 
-class Injection(Report[A]):
+class Injection(FaultReport[A]):
     """A fault on the targets of a request. A context manager: it closes its connections.
 
     Raises UsageError.
     """
 
-    def __init__(self, request: Request, kind: Kind, answer: A) -> None:
+    def __init__(self, request: FaultCall, kind: Kind, answer: A) -> None:
         super().__init__(request.listener, answer)
         if reason := kind.refusal(request.inventory):
             raise UsageError(f"{kind.name}: {reason}")
@@ -95,7 +95,7 @@ class Injection(Report[A]):
 class LastingInjection(Injection[Begun]):
     """A fault with a deadline."""
 
-    def __init__(self, request: Request, kind: Kind) -> None:
+    def __init__(self, request: FaultCall, kind: Kind) -> None:
         super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
         self.seconds = request.seconds
         self.begun: dict[Target, str] = {}  # with the output of its `before`
@@ -128,14 +128,14 @@ def entry(order: FaultRequest, host: str) -> Lasting:
     )
 
 
-def begin(request: Request, kind: Kind, commands: CommandsOf) -> Result[Begun]:
+def begin(request: FaultCall, kind: Kind, commands: CommandsOf) -> Result[Begun]:
     """Begin a fault with a deadline on each target."""
     with LastingInjection(request, kind) as fault:
         fault.begin({target: commands(target) for target in fault.targets})
         return fault.finish()
 
 
-def inject_once(request: Request, kind: Kind, commands: CommandsOf) -> Result[Killed]:
+def inject_once(request: FaultCall, kind: Kind, commands: CommandsOf) -> Result[Killed]:
     """Inject a fault that is over at once. Its `before` has to identify the process."""
     with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
         orders = {target: fault.order(target, commands(target), 0.0) for target in fault.targets}
@@ -153,9 +153,9 @@ def inject_once(request: Request, kind: Kind, commands: CommandsOf) -> Result[Ki
         return fault.result()
 
 
-def end(request: Request, kind: Kind, *others: Kind) -> Result[Ended]:
+def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
     """End the faults of these kinds and their short forms on the named targets, or on all."""
-    report = Report(request.listener, Ended(healed=[]))
+    report = FaultReport(request.listener, Ended(healed=[]))
     affected, named = named_hosts(request.inventory, "--host", request.host), None
     if request.process or kind.program not in (ANY, HOST):
         targets, _ = select(request._replace(all=True), kind.program)

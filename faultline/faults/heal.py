@@ -7,7 +7,7 @@ from faultline.faults.answers import Gone, Healed
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
 from faultline.faults.network.partition import ports_of
-from faultline.faults.report import NoEffectError, Report
+from faultline.faults.report import FaultReport, NoEffectError
 from faultline.faults.table import KINDS
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Inventory
@@ -19,14 +19,14 @@ CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 
 def heal(
     inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
-) -> Report[Healed]:
+) -> FaultReport[Healed]:
     """End the faults with these IDs; without any, all partitions, or ``every`` fault."""
     for name in ids:
         if not any(kind.owns(name) for kind in KINDS.values()):
             raise UsageError(f"--only {name!r}: an id as `fab status` shows it: partition-1a2b3c")
     if ids and every:
         raise UsageError("--only and --all exclude each other: choose one")
-    report = Report(listener, Healed(healed=[]))
+    report = FaultReport(listener, Healed(healed=[]))
 
     def matches(fault: remote.InForce) -> bool:
         return fault["id"] in ids if ids else every or fault["fault"] in CUTS
@@ -52,7 +52,7 @@ def heal(
     return report
 
 
-def _prove(hosts: Hosts, report: Report[Healed], ports: list[int], left: list[str]) -> None:
+def _prove(hosts: Hosts, report: FaultReport[Healed], ports: list[int], left: list[str]) -> None:
     """Measure the links. While partitions are ``left``, do not wait until all hosts connect."""
     rows, failed = (reachability.matrix if left else reachability.proof)(hosts, ports=ports)
     report.succeeded(failed)

@@ -10,7 +10,7 @@ from provision.inventory.units import Given, Listed, count, duration
 from provision.reporting.result import Listener
 
 
-class Request(NamedTuple):
+class FaultCall(NamedTuple):
     """A call of a fault command: its cluster, its listener, and the options of these names."""
 
     inventory: Inventory

@@ -18,7 +18,7 @@ class NoEffectError(Exception):
     """A fault had no effect; the message says what was measured instead."""
 
 
-class Report(Generic[A]):
+class FaultReport(Generic[A]):
     """An answer that grows. A target that fails stops no other."""
 
     def __init__(self, listener: Listener, answer: A) -> None:

@@ -12,7 +12,7 @@ import shlex
 from dataclasses import dataclass
 
 from faultline.faults.kind import ANY, HOST
-from faultline.faults.options import Request, seed_of
+from faultline.faults.options import FaultCall, seed_of
 from provision.host.layout import EXTRA_WORKERS, program_names
 from provision.host.supervisord.supervision import WORKERS, supervisorctl
 from provision.inventory.fields import nearest
@@ -99,7 +99,7 @@ class Target:
         return f"{self.tool('faults.host', 'signal')} {name} {process}{group}"
 
 
-def select(request: Request, program: str) -> tuple[list[Target], int | None]:
+def select(request: FaultCall, program: str) -> tuple[list[Target], int | None]:
     """Return the targets of a request among a program's processes, and the seed of a random choice.
 
     Raises UsageError.
@@ -125,7 +125,7 @@ def select(request: Request, program: str) -> tuple[list[Target], int | None]:
     return [target for target in matching if target.name == matching[0].name], None
 
 
-def _matching(request: Request, name: str | None) -> list[Target]:
+def _matching(request: FaultCall, name: str | None) -> list[Target]:
     """Return the processes of a name that match --host and --worker.
 
     `worker` stands for the workers. No name stands for the user's only program.

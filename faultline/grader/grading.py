@@ -14,7 +14,7 @@ from pathlib import Path
 from runpy import run_path
 
 from faultline.grader import bubblewrap
-from faultline.grader.judge import Verdict
+from faultline.grader.judge import RunVerdict
 from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import Outcome, Task
 from faultline.grader.surroundings import Surroundings
@@ -41,9 +41,9 @@ class GradedRun:
     fault: str
     number: int
     limit: float
-    verdict: Verdict
+    verdict: RunVerdict
     outcome: Outcome
-    words: Verdict | None = None
+    words: RunVerdict | None = None
 
 
 class Data:

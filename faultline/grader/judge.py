@@ -17,7 +17,7 @@ RESERVE = 1.5
 
 
 @dataclass(frozen=True)
-class Verdict:
+class RunVerdict:
     """The verdict on a run: "correct", "wrong", or "unknown" if not everything could be compared.
 
     ``wrong`` is the number of words with a wrong count; ``words`` has the first of them, in the
@@ -35,18 +35,18 @@ class Verdict:
         return self.result == "correct"
 
 
-CORRECT = Verdict("correct", 0, {}, "")
+CORRECT = RunVerdict("correct", 0, {}, "")
 
 
 def judge(
     expected: Mapping[str, Counter[str]], outcome: Outcome, own: Mapping[str, int] | None = None
-) -> Verdict:
+) -> RunVerdict:
     """Judge an outcome. ``expected`` has the words of each file, by its name.
 
     The counts are compared with the sum of these, or with the submission's ``own`` count.
     """
     if outcome.grader_failed:
-        return Verdict("unknown", 0, {}, outcome.ended)
+        return RunVerdict("unknown", 0, {}, outcome.ended)
     total = Counter(own)
     for words in expected.values() if own is None else ():
         total.update(words)
@@ -60,11 +60,11 @@ def judge(
     }
     first = dict(sorted(wrong.items(), key=lambda item: (-item[1][0], item[0]))[:SHOWN])
     if reason := _unknown(len(expected), outcome, wrong):
-        return Verdict("unknown", len(wrong), first, reason)
+        return RunVerdict("unknown", len(wrong), first, reason)
     if not wrong and not outcome.ended and not outcome.unmet and outcome.counts:
         return CORRECT
     reason = cause(expected, total, outcome, wrong, is_own=own is not None)
-    return Verdict("wrong", len(wrong), first, reason)
+    return RunVerdict("wrong", len(wrong), first, reason)
 
 
 def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:

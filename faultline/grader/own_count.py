@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from faultline.grader.judge import CORRECT, Verdict, judge
+from faultline.grader.judge import CORRECT, RunVerdict, judge
 from faultline.grader.miscounted import some
 from faultline.grader.sandbox.task import NO_FAULTS, Outcome
 
@@ -32,7 +32,7 @@ class Found:
     ``lack`` says why they cannot be compared with; ``unseen``, why the grader did not see them all.
     """
 
-    words: Verdict
+    words: RunVerdict
     counts: Mapping[str, int] | None = None
     lack: str = ""
     unseen: str = ""
@@ -47,7 +47,7 @@ class OwnCount:
 
     def judge(
         self, expected: Expected, fault: str, outcome: Outcome, run: Run
-    ) -> tuple[Verdict, Verdict]:
+    ) -> tuple[RunVerdict, RunVerdict]:
         """Return the verdict on a run, and that on the submission's words.
 
         It uses ``run`` once or twice, for the first run under a fault whose counts are wrong.
@@ -64,7 +64,7 @@ class OwnCount:
             # Only what is wrong whatever its own count is, is known to be wrong.
             if not (verdict := judge(expected, outcome, outcome.counts)).correct:
                 return (verdict if outcome.complete else judge(expected, outcome)), found.words
-            verdict = Verdict("unknown", 0, {}, f"without faults: {found.unseen}")
+            verdict = RunVerdict("unknown", 0, {}, f"without faults: {found.unseen}")
         elif found.counts:
             verdict = judge(expected, outcome, found.counts)
         elif found.lack:
@@ -72,7 +72,7 @@ class OwnCount:
         return verdict, found.words
 
 
-def _words(outcome: Outcome, verdict: Verdict) -> Verdict:
+def _words(outcome: Outcome, verdict: RunVerdict) -> RunVerdict:
     """Return the verdict on a run's counts alone."""
     if not verdict.wrong and outcome.complete:
         return CORRECT

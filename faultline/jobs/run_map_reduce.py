@@ -10,14 +10,14 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from faultline.jobs.planning.input_patterns import fits_argument
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.build.cache import DATA, PACKAGES
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached, UsageError
 from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:  # slow to import, and other engines do without
-    from faultline.jobs.mapreduce.request import Request
+    from faultline.jobs.mapreduce.request import MapReduceRequest
 
 
 class Output(TypedDict, total=False):
@@ -73,11 +73,11 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     return Result(answer, failed=(done.stderr or "")[-2000:], passed_on=done.returncode)
 
 
-def on_cluster(inventory: Inventory, job: Request, listener: Listener) -> Result[Output]:
+def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:
     from faultline.jobs.mapreduce import running  # noqa: PLC0415 - as above
 
     begun: list[bool] = []
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         try:
             summary = running.run(cluster, job, listener, lambda: begun.append(True))
         except KeyboardInterrupt:

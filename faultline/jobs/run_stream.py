@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any, TypedDict, cast
 
-from faultline.jobs.planning.specifying import Request
+from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import Progress, follow
 from faultline.jobs.progress.recording import try_to_record
@@ -18,7 +18,7 @@ from faultline.jobs.stream import max_rate, starting, summary, view
 from faultline.runs import recorded
 from faultline.runs.folder import SHED
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.connect.hosts import divided
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
@@ -50,10 +50,10 @@ class Windows(TypedDict):
 
 
 def stream(
-    inventory: Inventory, request: Request, listener: Listener, *, top: int, wait: bool
+    inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[StreamResult]:
     """Start a stream, and follow it to its end."""
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         spec = starting.start(cluster, request, listener.say)
         action = "started"
         if request.name not in ("", spec.name):
@@ -79,9 +79,9 @@ def stream(
 
 
 def highest_rate(
-    inventory: Inventory, request: Request, listener: Listener
+    inventory: Inventory, request: JobRequest, listener: Listener
 ) -> Result[StreamResult]:
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         kept_up, too_much, trials = max_rate.find(cluster, request, listener)
     text = (
         f"highest rate that the cluster kept up with for {max_rate.TRIAL_SECONDS:g} s: "
@@ -91,7 +91,7 @@ def highest_rate(
     return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
 
 
-def _follow(cluster: Cluster, spec: JobSpec, listener: Listener) -> Progress:
+def _follow(cluster: WordCountHosts, spec: JobSpec, listener: Listener) -> Progress:
     """The first Ctrl-C ends the stream; the second raises Interrupted."""
 
     def to_the_end() -> Progress:
@@ -113,7 +113,7 @@ def _follow(cluster: Cluster, spec: JobSpec, listener: Listener) -> Progress:
 
 
 def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         was_running = _end(cluster, spec)
     text = f"stream {spec.name} had already ended"
@@ -122,7 +122,7 @@ def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
     return Result(EndedStream(job=spec.name), [text])
 
 
-def _end(cluster: Cluster, spec: JobSpec) -> bool:
+def _end(cluster: WordCountHosts, spec: JobSpec) -> bool:
     """End a stream. Returns False if it had ended before. Raises JobError if it is none, or if a
     host does not answer and so goes on."""
     name = spec.name
@@ -141,7 +141,7 @@ def _end(cluster: Cluster, spec: JobSpec) -> bool:
 def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
     """Return the windows of all replicas, as one that was cut off may lack some. Raises HostError
     if none answers."""
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
         words = ("windows", "--job", name)
         results = cluster.on_all(lambda host: cluster.ask(host, *words), inventory.replicas)

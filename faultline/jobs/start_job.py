@@ -11,7 +11,7 @@ from threading import Thread
 from typing import Any, cast
 
 from faultline.jobs.planning import commit_variants, revisions, submission
-from faultline.jobs.planning.specifying import Request
+from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
@@ -22,7 +22,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import sample
 from faultline.runs import recorded
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached
 from provision.reporting.formats import plural
@@ -55,10 +55,10 @@ class JobResult(Figures, total=False):
 
 
 def start_sample(
-    inventory: Inventory, request: Request, listener: Listener, *, top: int, wait: bool
+    inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[JobResult]:
     """Start a sample job, or attach to the one that runs."""
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         if not (name := sample.running(cluster)):
             spec = sample.start(cluster, request)
             return Result(JobResult(job=spec.name, attached=False, sample=True), sample.lines(spec))
@@ -67,7 +67,7 @@ def start_sample(
 
 def start_job(
     inventory: Inventory,
-    request: Request,
+    request: JobRequest,
     listener: Listener,
     *,
     top: int,
@@ -76,7 +76,7 @@ def start_job(
 ) -> Result[JobResult]:
     """Return the job's figures and its ``top`` words. ``anew`` deletes an ended job of its name."""
     begun: list[str] = []
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         delete = partial(_delete_ended, cluster, listener) if anew else None
         try:
             job = submission.start(cluster, request, begun.append, delete, listener.say)
@@ -122,7 +122,11 @@ def start_job(
 
 
 def final_words(
-    cluster: Cluster, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
+    cluster: WordCountHosts,
+    job: str,
+    follow_to_end: Callable[[], Progress],
+    top: int,
+    listener: Listener,
 ) -> tuple[Progress, Words]:
     """Follow a job to its end, and return its most frequent words.
 
@@ -169,7 +173,7 @@ def warning(spec: JobSpec, listener: Listener) -> JobResult:
     return {"warning": reason}
 
 
-def _delete_ended(cluster: Cluster, listener: Listener, name: str) -> None:
+def _delete_ended(cluster: WordCountHosts, listener: Listener, name: str) -> None:
     """Delete a job that has ended. Raises JobError, HostError."""
     listing = job_list.ask(cluster)
     job_list.require_state(listing, name, running=False)
@@ -180,7 +184,11 @@ def _delete_ended(cluster: Cluster, listener: Listener, name: str) -> None:
 
 
 def _outdated(
-    cluster: Cluster, request: Request, job: submission.Job, answer: JobResult, listener: Listener
+    cluster: WordCountHosts,
+    request: JobRequest,
+    job: submission.SubmittedJob,
+    answer: JobResult,
+    listener: Listener,
 ) -> str:
     """Compare an existing job's files with those on disk, and add the changes to the answer.
 

@@ -8,7 +8,7 @@ from contextlib import closing, contextmanager, suppress
 from shlex import quote
 from typing import NotRequired, TypedDict
 
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.connect.factory import connect
 from provision.connect.hosts import divided
 from provision.inventory.model import Host, Inventory
@@ -60,7 +60,7 @@ def of_tasks(
     """Return the last lines of each task."""
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow
 
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
 
         def read(host: Host) -> str:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TextIO
 
 from faultline.observe.status.gathering import Status, gather
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.inventory.model import Inventory
 from provision.reporting.result import Listener, Result
 
@@ -21,7 +21,7 @@ def status(
     inventory: Inventory, job: str, listener: Listener, *, every: float | None, everything: bool
 ) -> Result[Status]:
     """Return the status. With ``every``, show it at this interval in seconds until Ctrl-C."""
-    with Cluster(inventory, may_only_run=not job) as cluster:
+    with WordCountHosts(inventory, may_only_run=not job) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow
 

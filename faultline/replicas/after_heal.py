@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 
 from faultline.faults.answers import Healed
-from faultline.faults.report import Report
+from faultline.faults.report import FaultReport
 from faultline.jobs.state.job_state import ask, job_state, latest
 from faultline.wc_client.drift import missing_text
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.inventory.model import Inventory
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
@@ -16,11 +16,11 @@ from provision.inventory.model import Inventory
 PROBE_SECONDS = 3.0
 
 
-def report_drift(inventory: Inventory, report: Report[Healed]) -> None:
+def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     """Add to the report of `heal` how many splits of the latest job each replica is missing."""
     if not report.answer.get("reachable") or len(inventory.replicas) < 2:
         return
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         answers = ask(cluster, "")
         job = job_state(latest(answers.values()), answers)
         if job and job.manual_repair and not job.ended and report.answer["healed"]:

@@ -10,10 +10,10 @@ from typing import Any, TypedDict, cast
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline.replicas import state_file
 from faultline.replicas.read_repair import Repair, repair_replicas, unreachable_lines
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_size, plural
 from provision.reporting.result import Listener, Result, reasons
 from provision.user_files import user_file
 
@@ -34,7 +34,7 @@ class Transfer(TypedDict, total=False):
 def merge(
     inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
 ) -> Result[Repair]:
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         answer = repair_replicas(cluster, job, sources, targets, check=False)
     if job and not answer["jobs"]:
         raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
@@ -74,9 +74,9 @@ def merge_file(
 
 
 @contextmanager
-def _with_file(inventory: Inventory, path: Path) -> Iterator[Cluster]:
+def _with_file(inventory: Inventory, path: Path) -> Iterator[WordCountHosts]:
     try:
-        with Cluster(inventory) as cluster:
+        with WordCountHosts(inventory) as cluster:
             yield cluster
     except OSError as error:
         raise CommandError(f"{error.filename or path}: {error.strerror}") from error

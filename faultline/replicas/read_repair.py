@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import NotRequired, cast
 
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.inventory.model import Inventory
 from provision.reporting.formats import (
     columns,
@@ -47,7 +47,7 @@ def read_repair(
     check: bool,
 ) -> Result[Repair]:
     """Repair one job, or all if ``job`` is "". Sources and targets default to all replicas."""
-    with Cluster(inventory) as cluster:
+    with WordCountHosts(inventory) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
 
@@ -61,7 +61,12 @@ def read_repair(
 
 
 def repair_replicas(
-    cluster: Cluster, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
+    cluster: WordCountHosts,
+    job: str,
+    sources: Sequence[str],
+    targets: Sequence[str],
+    *,
+    check: bool,
 ) -> Repair:
     """Compare the replicas and copy missing dots. Raises HostError.
 

@@ -11,13 +11,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from faultline.wc_client.host_file import host_file
-from faultline.wc_client.hosts import Answer, Cluster, HostError
+from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
 from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from provision.user_files import user_file
 
 
-def export(cluster: Cluster, source: str, path: Path, job: str) -> Answer:
+def export(cluster: WordCountHosts, source: str, path: Path, job: str) -> Answer:
     """Write one replica's state to a file on this machine. Raises ConnectorError, OSError.
 
     Returns {"replica", "jobs", "dots", "bytes", "without_deltas"}. The file appears only when it
@@ -35,7 +35,7 @@ def export(cluster: Cluster, source: str, path: Path, job: str) -> Answer:
 
 
 def merge_file(
-    cluster: Cluster, path: Path, targets: Sequence[str], job: str
+    cluster: WordCountHosts, path: Path, targets: Sequence[str], job: str
 ) -> dict[str, Answer | HostError]:
     """Merge a file into the targets, each on its own host. Raises OSError if it cannot be read.
 

@@ -22,7 +22,7 @@ For = Annotated[
 ]
 
 
-class Program(TypedDict, total=False):
+class Targets(TypedDict, total=False):
     """Options that select the Redis or driver of a host."""
 
     host: Annotated[Hosts, "hosts: h1,h2 (default: the first; all with --all or --random)"]
@@ -31,15 +31,15 @@ class Program(TypedDict, total=False):
     dry_run: DryRun
 
 
-class LastingProgram(Program, total=False):
+class LastingTargets(Targets, total=False):
     for_: For
 
 
-class WholeHosts(Program, total=False):
+class WholeHosts(Targets, total=False):
     all: Annotated[bool, "all hosts"]
 
 
-class Workers(Program, total=False):
+class Workers(Targets, total=False):
     worker: Annotated[Number, "worker number (default: 0; all with --all or --random)"]
     all: Annotated[bool, "all workers that match --host and --worker"]
 
@@ -48,7 +48,7 @@ class LastingWorkers(Workers, total=False):
     for_: For
 
 
-class Process(Program, total=False):
+class Process(Targets, total=False):
     process: Annotated[
         Text,
         "process name as in `fab status`: node, redis, worker-0 (default: your own program, if"

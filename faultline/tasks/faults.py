@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Annotated, Unpack
 
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.tasks.command import Commands, command, own_process
 from faultline.tasks.fault_options import (
     Affected,
@@ -10,12 +10,12 @@ from faultline.tasks.fault_options import (
     Cpu,
     For,
     LastingProcess,
-    LastingProgram,
+    LastingTargets,
     LastingWorkers,
     OnlyHosts,
     Process,
-    Program,
     Shape,
+    Targets,
     To,
     Unmeasured,
     WholeHosts,
@@ -63,7 +63,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.kill import KILL, kill, kill_until_deadline
 
-        request = Request(self._open(), self._listener, for_=for_, **options)
+        request = FaultCall(self._open(), self._listener, for_=for_, **options)
         return kill(request, KILL) if for_ is None else kill_until_deadline(request)
 
     @lasting
@@ -78,7 +78,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.pause import PAUSE, pause
 
-        return pause(Request(self._open(), self._listener, **options), PAUSE)
+        return pause(FaultCall(self._open(), self._listener, **options), PAUSE)
 
     @own_process
     @command
@@ -90,7 +90,7 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.pause import PAUSE
 
-        return end(Request(self._open(), self._listener, **options), PAUSE)
+        return end(FaultCall(self._open(), self._listener, **options), PAUSE)
 
     @lasting
     @own_process
@@ -111,7 +111,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.slow import SLOW, slow
 
-        return slow(Request(self._open(), self._listener, **options), SLOW, cpu, to, unmeasured)
+        return slow(FaultCall(self._open(), self._listener, **options), SLOW, cpu, to, unmeasured)
 
     @own_process
     @command
@@ -123,7 +123,7 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.slow import SLOW
 
-        return end(Request(self._open(), self._listener, **options), SLOW)
+        return end(FaultCall(self._open(), self._listener, **options), SLOW)
 
     @lasting
     @own_process
@@ -137,7 +137,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.stop import STOP, stop
 
-        return stop(Request(self._open(), self._listener, **options), STOP)
+        return stop(FaultCall(self._open(), self._listener, **options), STOP)
 
     @own_process
     @command
@@ -150,7 +150,7 @@ class FaultCommands(Commands):
         from faultline.faults.kinds.kill import lasting_kill
         from faultline.faults.kinds.stop import STOP
 
-        return end(Request(self._open(), self._listener, **options), STOP, lasting_kill())
+        return end(FaultCall(self._open(), self._listener, **options), STOP, lasting_kill())
 
     @lasting
     @own_process
@@ -172,7 +172,7 @@ class FaultCommands(Commands):
         from faultline.faults.kinds.slow import SLOW_WORKER, slow
 
         return slow(
-            Request(self._open(), self._listener, **options), SLOW_WORKER, cpu, to, unmeasured
+            FaultCall(self._open(), self._listener, **options), SLOW_WORKER, cpu, to, unmeasured
         )
 
     @own_process
@@ -185,7 +185,7 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.slow import SLOW_WORKER
 
-        return end(Request(self._open(), self._listener, **options), SLOW_WORKER)
+        return end(FaultCall(self._open(), self._listener, **options), SLOW_WORKER)
 
     @own_process
     @command
@@ -198,7 +198,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.kill import KILL_WORKER, kill
 
-        return kill(Request(self._open(), self._listener, **options), KILL_WORKER)
+        return kill(FaultCall(self._open(), self._listener, **options), KILL_WORKER)
 
     @lasting
     @own_process
@@ -212,7 +212,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.pause import PAUSE_WORKER, pause
 
-        return pause(Request(self._open(), self._listener, **options), PAUSE_WORKER)
+        return pause(FaultCall(self._open(), self._listener, **options), PAUSE_WORKER)
 
     @own_process
     @command
@@ -224,7 +224,7 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.pause import PAUSE_WORKER
 
-        return end(Request(self._open(), self._listener, **options), PAUSE_WORKER)
+        return end(FaultCall(self._open(), self._listener, **options), PAUSE_WORKER)
 
     @lasting
     @own_process
@@ -250,7 +250,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.crash import crash_worker
 
-        request = Request(self._open(), self._listener, **options)
+        request = FaultCall(self._open(), self._listener, **options)
         return crash_worker(request, at=at, once=once, probability=probability, off=off)
 
     @lasting
@@ -266,7 +266,7 @@ class FaultCommands(Commands):
             Duration, "repeat at this interval until --for ends: 2 or 2s, 500ms, 1m"
         ] = None,
         off: Annotated[bool, "stop the kills started by --every"] = False,
-        **options: Unpack[LastingProgram],
+        **options: Unpack[LastingTargets],
     ) -> "Result[Killed | Begun | Ended]":
         """Kill a host's Redis by SIGKILL; it returns with its last save.
 
@@ -274,13 +274,13 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.kill import kill_redis
 
-        request = Request(self._open(), self._listener, **options)
+        request = FaultCall(self._open(), self._listener, **options)
         return kill_redis(request, primary=primary, every=every, off=off)
 
     @lasting
     @own_process
     @command
-    def stop_redis(self, **options: Unpack[LastingProgram]) -> "Result[Begun]":
+    def stop_redis(self, **options: Unpack[LastingTargets]) -> "Result[Begun]":
         """Shut down a host's Redis until a deadline.
 
         It starts again at the deadline or by start-redis.
@@ -289,7 +289,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.stop import STOP_REDIS, stop
 
-        return stop(Request(self._open(), self._listener, **options), STOP_REDIS)
+        return stop(FaultCall(self._open(), self._listener, **options), STOP_REDIS)
 
     @own_process
     @command
@@ -301,12 +301,12 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.stop import STOP_REDIS
 
-        return end(Request(self._open(), self._listener, host), STOP_REDIS)
+        return end(FaultCall(self._open(), self._listener, host), STOP_REDIS)
 
     @own_process
     @command
     def wipe_redis(
-        self, *, yes: Annotated[bool, "do not ask"] = False, **options: Unpack[Program]
+        self, *, yes: Annotated[bool, "do not ask"] = False, **options: Unpack[Targets]
     ) -> "Result[Wiped]":
         """Kill a host's Redis by SIGKILL, and delete its files.
 
@@ -316,11 +316,11 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.wipe import wipe_redis
 
-        return wipe_redis(Request(self._open(), self._listener, **options), yes=yes)
+        return wipe_redis(FaultCall(self._open(), self._listener, **options), yes=yes)
 
     @own_process
     @command
-    def kill_driver(self, **options: Unpack[Program]) -> "Result[Killed]":
+    def kill_driver(self, **options: Unpack[Targets]) -> "Result[Killed]":
         """Kill a host's driver by SIGKILL; supervisord starts it again.
 
         The new driver continues from the manifest on disk.
@@ -329,7 +329,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.kill import KILL_DRIVER, kill
 
-        return kill(Request(self._open(), self._listener, **options), KILL_DRIVER)
+        return kill(FaultCall(self._open(), self._listener, **options), KILL_DRIVER)
 
     @lasting
     @own_process
@@ -351,7 +351,7 @@ class FaultCommands(Commands):
         from faultline.faults.kinds.partition import partition
         from faultline.faults.network.options import PartitionOptions
 
-        request = Request(self._open(), self._listener, for_=for_, dry_run=dry_run)
+        request = FaultCall(self._open(), self._listener, for_=for_, dry_run=dry_run)
         return partition(request, PartitionOptions(**shape), unmeasured)
 
     @lasting
@@ -373,7 +373,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.disk import power_cut
 
-        return power_cut(Request(self._open(), self._listener, for_=for_, **options))
+        return power_cut(FaultCall(self._open(), self._listener, for_=for_, **options))
 
     @own_process
     @command
@@ -385,7 +385,7 @@ class FaultCommands(Commands):
         from faultline.faults.actions import end
         from faultline.faults.kinds.disk import POWER_CUT
 
-        return end(Request(self._open(), self._listener, host), POWER_CUT)
+        return end(FaultCall(self._open(), self._listener, host), POWER_CUT)
 
     @lasting
     @own_process
@@ -405,7 +405,7 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.disk import fill_disk
 
-        return fill_disk(Request(self._open(), self._listener, for_=for_, **options), off=off)
+        return fill_disk(FaultCall(self._open(), self._listener, for_=for_, **options), off=off)
 
     @command
     def faults(

@@ -39,7 +39,7 @@ class HostError(ConnectorError):
         super().__init__(f"{host}: {self.reason}")
 
 
-class Cluster(Hosts):
+class WordCountHosts(Hosts):
     """The hosts of a cluster, with methods that run `python -m wc` commands there.
 
     Raises UsageError if the cluster does not count, unless it `may_only_run`.

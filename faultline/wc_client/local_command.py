@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import BinaryIO
 
-from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, Result
+from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ShellResult
 from provision.connect.loopback import LoopbackConnector
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.model import Inventory
@@ -29,7 +29,7 @@ def run(
     words: list[str],
     stdin: str | None,
     timeout: float | None,
-) -> Result:
+) -> ShellResult:
     """Run a command to its end, as the workers' user. Raises NoServer, CommandTimedOut,
     ConnectionFailed."""
     content = (stdin or "").encode()
@@ -41,7 +41,7 @@ def run(
             except TimeoutError:
                 command = " ".join(words)
                 raise CommandTimedOut(connector.host.name, command, timeout or 0) from None
-        return Result(words[0], code, _text(output), _text(errors) + reason)
+        return ShellResult(words[0], code, _text(output), _text(errors) + reason)
 
 
 def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str]:
@@ -59,7 +59,9 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
             yield last
         code, reason = _end(server)
         if code != 0:
-            raise CommandFailed(connector.host.name, Result(words[0], code, "", reason or last))
+            raise CommandFailed(
+                connector.host.name, ShellResult(words[0], code, "", reason or last)
+            )
 
 
 @contextmanager

@@ -48,7 +48,7 @@ class ConnectionFailed(ConnectorError):
 class CommandFailed(ConnectorError):
     """A command ended with an exit code other than 0."""
 
-    def __init__(self, host: str, result: Result) -> None:
+    def __init__(self, host: str, result: ShellResult) -> None:
         self.host, self.result = host, result
         output = (result.stderr.strip() or result.stdout.strip())[-OUTPUT_CHARACTERS:]
         super().__init__(
@@ -65,7 +65,7 @@ class CommandTimedOut(ConnectorError):
 
 
 @dataclass(frozen=True)
-class Result:
+class ShellResult:
     command: str
     exit_code: int
     stdout: str
@@ -78,9 +78,9 @@ class RawResult:
     stdout: bytes
     stderr: bytes
 
-    def decode(self, command: str) -> Result:
+    def decode(self, command: str) -> ShellResult:
         stdout, stderr = (out.decode("utf-8", "replace") for out in (self.stdout, self.stderr))
-        return Result(command, self.exit_code, stdout, stderr)
+        return ShellResult(command, self.exit_code, stdout, stderr)
 
 
 class Connector(ABC):
@@ -152,7 +152,7 @@ class Connector(ABC):
         check: bool = True,
         timeout: float | None = 60,
         outside: bool = False,
-    ) -> Result:
+    ) -> ShellResult:
         """Run a shell command as root, or as `user`; `timeout` in seconds, None for no limit.
 
         `outside` asks for the network beyond the cluster (package downloads).
@@ -178,7 +178,7 @@ class Connector(ABC):
         for item in self._follow(script(command, user)):
             if isinstance(item, int):
                 if item != 0:
-                    raise CommandFailed(self.host.name, Result(command, item, "", last))
+                    raise CommandFailed(self.host.name, ShellResult(command, item, "", last))
                 return
             last = item
             yield item

@@ -24,7 +24,7 @@ from provision.host.operations import MACHINE_LOCK
 from provision.host.server_commands import python
 from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
-from provision.report import Reporter, Tally
+from provision.report import Reporter, StepCounts
 from provision.reporting.exit_codes import CommandError
 
 #: Time limits in seconds; removing a host with thousands of jobs takes minutes on a busy machine.
@@ -37,7 +37,7 @@ class NotRemoved(CommandError):
     kind = "destroy"
 
 
-def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, Tally]:
+def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, StepCounts]:
     """Remove `hosts`; return counts by host. A host's failures are in its tally and stop no other.
 
     If `hosts` are all hosts of the inventory, orphans are removed too, because the rosters that
@@ -48,7 +48,7 @@ def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict
         return _destroy(inventory, [*hosts, *orphans], reporter)
 
 
-def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, Tally]:
+def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, StepCounts]:
     """Remove the cluster's hosts that the inventory does not list; otherwise as `destroy`."""
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory)
@@ -90,8 +90,8 @@ def _update_rosters(inventory: Inventory, names: bytes) -> None:
         cluster.each(write)
 
 
-def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, Tally]:
-    tallies = {host.name: Tally() for host in hosts}
+def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, StepCounts]:
+    tallies = {host.name: StepCounts() for host in hosts}
     listed = {host.name for host in inventory.hosts}
     orphans = [host for host in hosts if host.name not in listed]
     extended = replace(inventory, hosts=(*inventory.hosts, *orphans))
@@ -151,7 +151,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
 
 
 def _namespaces(
-    inventory: Inventory, hosts: list[Host], reporter: Reporter, tallies: dict[str, Tally]
+    inventory: Inventory, hosts: list[Host], reporter: Reporter, tallies: dict[str, StepCounts]
 ) -> None:
     done = [host for host in hosts if not tallies[host.name].failed]
     # With all hosts removed, also remove the cluster's namespaces that no roster lists.

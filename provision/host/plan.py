@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from provision.connect.contract import OUTPUT_CHARACTERS, CommandFailed, Connector, ConnectorError
 from provision.host.actions import Action, Command, NoOp, Step, WriteFile
 from provision.host.gathering.facts import Facts
-from provision.report import Reporter, Tally
+from provision.report import Reporter, StepCounts
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class Plan:
         self.reporter = reporter
         self.name = connector.host.name
 
-    def apply(self, stages: Sequence[Stage], facts: Facts, tally: Tally) -> None:
+    def apply(self, stages: Sequence[Stage], facts: Facts, tally: StepCounts) -> None:
         """Apply all stages, and count their actions in `tally`.
 
         Raises ConnectorError or PreconditionError at the first action that fails.

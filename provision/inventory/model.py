@@ -15,7 +15,7 @@ from typing import Any
 from provision.inventory.checks import check_across, resolve
 from provision.inventory.credentials import read_credentials
 from provision.inventory.fields import nearest, read_table
-from provision.inventory.programs import Program, read_programs
+from provision.inventory.programs import UserProgram, read_programs
 from provision.inventory.schema import DEFAULT_DATA, LOCAL, NETNS_HOST, SSH_HOST, SSH_ONLY, TABLES
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import UsageError
@@ -39,7 +39,7 @@ DURABILITY = {"wait": "aof", "raft": "log"}
 
 
 @dataclass(frozen=True)
-class Cluster:
+class ClusterSettings:
     """provision/connect/placement.py replaces the `connection` "auto". It sets `one_user` if plain
     processes cannot change their user, `fallback` to the reason against namespaces, and `written`
     to the inventory's own addresses if hosts have got others. `disk` is in bytes, 0 for none."""
@@ -57,7 +57,7 @@ class Cluster:
 
 
 @dataclass(frozen=True)
-class Redis:
+class RedisSettings:
     """`compact_after` is in seconds, `checkpoint_seconds` too or "auto". `compact_bytes` is in
     bytes, `max_memory`, of one Redis, too or "auto"."""
 
@@ -76,7 +76,7 @@ class Redis:
 
 
 @dataclass(frozen=True)
-class Repair:
+class RepairSettings:
     """The background repair: its interval, 0 for no repair, and the rate at which it copies."""
 
     interval_seconds: int
@@ -84,7 +84,7 @@ class Repair:
 
 
 @dataclass(frozen=True)
-class Workers:
+class WorkerSettings:
     """`per_host` always run; up to `max_per_host` while a stream needs them."""
 
     per_host: int
@@ -96,7 +96,7 @@ class Workers:
 
 
 @dataclass(frozen=True)
-class Job:
+class JobSettings:
     """Defaults of a job. `split_size` is "auto" or in bytes, `adopt_after` in seconds."""
 
     tokenizer: str
@@ -110,7 +110,7 @@ class Job:
 
 
 @dataclass(frozen=True)
-class Runs:
+class RunSettings:
     """The folder in which commands leave runs, and the number of runs that are kept; 0 keeps
     all."""
 
@@ -138,16 +138,16 @@ class Host:
 @dataclass(frozen=True)
 class Inventory:
     path: Path
-    cluster: Cluster
-    redis: Redis
-    repair: Repair
-    workers: Workers
-    job: Job
-    runs: Runs
+    cluster: ClusterSettings
+    redis: RedisSettings
+    repair: RepairSettings
+    workers: WorkerSettings
+    job: JobSettings
+    runs: RunSettings
     hosts: tuple[Host, ...]
-    programs: tuple[Program, ...] = ()
+    programs: tuple[UserProgram, ...] = ()
 
-    def programs_of(self, host: Host) -> list[Program]:
+    def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user's own programs on a host."""
         return [program for program in self.programs if host.name in program.hosts]
 
@@ -303,7 +303,7 @@ def _build(
     path: Path,
     tables: dict[str, dict[str, Any]],
     hosts: list[dict[str, Any]],
-    programs: tuple[Program, ...],
+    programs: tuple[UserProgram, ...],
 ) -> Inventory:
     cluster, job, base = tables["cluster"], tables["job"], path.parent
     redis, workers = tables["redis"], tables["workers"]
@@ -322,13 +322,13 @@ def _build(
             host["identity_file"] = str(resolve(host["identity_file"], base))
     return Inventory(
         path=path,
-        cluster=Cluster(**cluster),
-        redis=Redis(**redis),
-        repair=Repair(**tables["repair"]),
-        workers=Workers(**workers),
-        job=Job(**job),
+        cluster=ClusterSettings(**cluster),
+        redis=RedisSettings(**redis),
+        repair=RepairSettings(**tables["repair"]),
+        workers=WorkerSettings(**workers),
+        job=JobSettings(**job),
         # Unlike other paths it is relative to the command's current folder.
-        runs=Runs(resolve(tables["runs"]["folder"], Path()), tables["runs"]["keep"]),
+        runs=RunSettings(resolve(tables["runs"]["folder"], Path()), tables["runs"]["keep"]),
         hosts=tuple(Host(**host) for host in hosts),
         programs=programs,
     )

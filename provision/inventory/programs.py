@@ -58,7 +58,7 @@ class Role:
 
 
 @dataclass(frozen=True)
-class Program:
+class UserProgram:
     """One program, with a role for each of its hosts."""
 
     name: str
@@ -82,13 +82,13 @@ class Program:
 
 def read_programs(
     tables: Any, hosts: list[dict[str, Any]], problems: list[str], *, counting: bool = True
-) -> tuple[Program, ...]:
+) -> tuple[UserProgram, ...]:
     """Return the programs of an inventory; add mistakes to `problems`."""
     if not isinstance(tables, list):
         problems.append("[programs]: is one table: write [[programs]] before each program")
         return ()
     host_names = [host["name"] for host in hosts if "name" in host]
-    programs: dict[str, Program] = {}
+    programs: dict[str, UserProgram] = {}
     for number, table in enumerate(tables, 1):
         label = table.get("name", number) if isinstance(table, dict) else number
         where = f"[[programs]] {label}:"
@@ -104,7 +104,7 @@ def read_programs(
         if host_names:  # or their mistake was reported
             roles = _roles(values, host_names, found)
             others = {key: values[key] for key in ("files", "environment", "pip")}
-            programs[name] = Program(name, roles, **others)
+            programs[name] = UserProgram(name, roles, **others)
             found += _mistakes(programs[name], host_names)
         problems.extend(f"{where} {problem}" for problem in dict.fromkeys(found))
     return tuple(programs.values())
@@ -129,7 +129,7 @@ def _roles(values: dict[str, Any], hosts: list[str], problems: list[str]) -> tup
     return tuple(Role(host, **{key: texts[key][host] for key in BY_HOST}) for host in own)
 
 
-def _mistakes(program: Program, hosts: list[str]) -> Iterator[str]:
+def _mistakes(program: UserProgram, hosts: list[str]) -> Iterator[str]:
     for key, line in program.lines:
         try:
             if not command_lines.split(line):
@@ -139,7 +139,7 @@ def _mistakes(program: Program, hosts: list[str]) -> Iterator[str]:
         yield from (f"{key}: {hint}" for hint in command_lines.misspelt(line, hosts))
 
 
-def shell_problems(programs: Sequence[Program]) -> Iterator[str]:
+def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
     """Yield a problem for each command line that is meant for a shell.
 
     Only provision refuses these: other commands still reach a cluster that runs with such a line.

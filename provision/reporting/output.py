@@ -26,7 +26,7 @@ BROKEN_PIPE = 141
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
-class Program:
+class ProgramName:
     """The name of the program that was called. Hints in messages are written for `fab`."""
 
     name = "fab"
@@ -54,7 +54,7 @@ def sudo_command() -> str:
 def with_program_name(text: str) -> str:
     """Replace `fab` in a text's hints by the name of the program that was called: `faultline
     status`."""
-    return Program.hint.sub(Program.name, text) if Program.hint else text
+    return ProgramName.hint.sub(ProgramName.name, text) if ProgramName.hint else text
 
 
 def print_json(answer: Mapping[str, Any]) -> None:

@@ -11,7 +11,7 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults import table
 from faultline.faults.kind import ANY
 from faultline.faults.kinds.crash import POINTS
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import select
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
@@ -52,17 +52,17 @@ def inventory(tmp_path: Path) -> Inventory:
     ],
 )
 def test_choice(inventory: Inventory, program: str, options: dict[str, Any], expected: str) -> None:
-    chosen, seed = select(Request(inventory, Listener(), **options), program)
+    chosen, seed = select(FaultCall(inventory, Listener(), **options), program)
     assert (", ".join(target.label for target in chosen), seed) == (expected, None)
 
 
 def test_an_extra_worker_is_in_a_group_of_its_own(inventory: Inventory) -> None:
-    chosen = (select(Request(inventory, Listener(), worker=n), "worker")[0][0] for n in (1, 3))
+    chosen = (select(FaultCall(inventory, Listener(), worker=n), "worker")[0][0] for n in (1, 3))
     assert [one.supervised for one in chosen] == ["workers:worker-1", "extra-workers:worker-3"]
 
 
 def test_chance_can_be_repeated(inventory: Inventory) -> None:
-    request = Request(inventory, Listener(), random=True)
+    request = FaultCall(inventory, Listener(), random=True)
     first, seed = select(request, "worker")
     assert select(request._replace(seed=seed), "worker") == (first, seed)
     drawn = [select(request._replace(seed=n), "worker") for n in range(64)]
@@ -85,7 +85,7 @@ REFUSED: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("message", REFUSED)
 def test_a_choice_that_cannot_be_is_refused(inventory: Inventory, message: str) -> None:
     with pytest.raises(UsageError, match=message):
-        select(Request(inventory, Listener(), **{"process": "worker"} | REFUSED[message]), ANY)
+        select(FaultCall(inventory, Listener(), **{"process": "worker"} | REFUSED[message]), ANY)
 
 
 def test_crash_points_are_the_workers() -> None:

@@ -15,7 +15,7 @@ from faultline.grader.grades.records import RUNS, Store
 from faultline.grader.grades.settings import GRADES, Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.intake.submissions import Submission
-from faultline.grader.judge import CORRECT, Result, Verdict
+from faultline.grader.judge import CORRECT, Result, RunVerdict
 from faultline.grader.sandbox.task import Outcome
 from provision.reporting.exit_codes import UsageError
 
@@ -44,7 +44,7 @@ def run(
 ) -> GradedRun:
     cause = "" if result == "correct" else "lost"
     outcome = Outcome("", seconds, traceback="KeyError: ```")
-    verdict = Verdict(result, 1, {"a": (2, 1)}, cause)
+    verdict = RunVerdict(result, 1, {"a": (2, 1)}, cause)
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 

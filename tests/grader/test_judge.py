@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.grader.judge import Verdict, judge
+from faultline.grader.judge import RunVerdict, judge
 from faultline.grader.other_splits import find_way
 from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import MISSED, Outcome
@@ -18,7 +18,7 @@ RIGHT = {"x": 5, "y": 6, "z": 2}
 TWICE_B = {"x": 6, "y": 6, "z": 4}
 
 
-def verdict(counts: dict[str, int], ended: str = "", **found: Any) -> Verdict:
+def verdict(counts: dict[str, int], ended: str = "", **found: Any) -> RunVerdict:
     return judge(FILES, Outcome(ended, 9.0, counts=counts, **{"complete": True, **found}))
 
 
@@ -29,7 +29,7 @@ def cause(counts: dict[str, int], ended: str = "", **found: Any) -> str:
 
 
 def test_what_is_right() -> None:
-    assert verdict(RIGHT) == Verdict("correct", 0, {}, "")
+    assert verdict(RIGHT) == RunVerdict("correct", 0, {}, "")
 
 
 def test_files_counted_twice_or_not_at_all_are_named() -> None:

@@ -54,7 +54,7 @@ def test_a_claim_has_only_so_many_files(files: int, batch: int) -> None:
     """Given many files of a few bytes, 64 of which share a split; or few, with a split each."""
     workers = SimpleNamespace(per_host=2)
     inventory: Any = SimpleNamespace(workers=workers, hosts=())
-    request = specifying.Request("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
+    request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
     shares = {"h1": [[f"/in/{number}", 14, 1, "none", False] for number in range(files)]}
     assert specifying.specify(inventory, request, shares).batch == batch
 
@@ -75,7 +75,7 @@ def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
     monkeypatch.setattr(submission, "specify", lambda *_: spec)
     monkeypatch.setattr(submission, "prepare", prepare)
     # If the start is repeated; expect it to fail before it touches the others
-    request = specifying.Request("/in/*", "job", "whitespace", "strict", 9, shared=True)
+    request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 9, shared=True)
     with pytest.raises(HostError, match="h1: is down"):
         submission.start(SimpleNamespace(inventory=None), request, print)  # type: ignore[arg-type]
     assert prepared == ["h1"]

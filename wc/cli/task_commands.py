@@ -32,7 +32,7 @@ from wc.mapreduce.readers import SPLITTABLE
 REFUSALS = (AppError, BadInput, OSError, ValueError, LookupError, Unavailable)
 
 
-class Request(msgspec.Struct):
+class OutputRequest(msgspec.Struct):
     """``publishes``: hosts publish the output, not the controller. ``job``: of the reduce tasks."""
 
     tasks: Tasks
@@ -40,8 +40,8 @@ class Request(msgspec.Struct):
     job: str = ""
 
 
-def _request() -> Request:
-    return msgspec.json.decode(sys.stdin.read(), type=Request)
+def _request() -> OutputRequest:
+    return msgspec.json.decode(sys.stdin.read(), type=OutputRequest)
 
 
 @contextmanager

@@ -25,7 +25,7 @@ from wc.mapreduce import mit_lab_files, summary
 from wc.mapreduce.app import AppError, load
 from wc.mapreduce.app_output import STDERR, STDOUT, redirected
 from wc.mapreduce.engines import ENGINES
-from wc.mapreduce.job import Counters, Job
+from wc.mapreduce.job import Counters, MapReduceJob
 from wc.mapreduce.output import publish, require_possible
 from wc.mapreduce.readers import READERS, SPLITTABLE
 from wc.mapreduce.runs import DamagedRun
@@ -85,7 +85,7 @@ def _positive(text: str) -> int:
     return int(text)
 
 
-def _plan(options: argparse.Namespace) -> Job:
+def _plan(options: argparse.Namespace) -> MapReduceJob:
     arguments = dict(arg.split("=", 1) if "=" in arg else (arg, "") for arg in options.arg)
     try:
         with tokenize.open(options.app) as file:
@@ -112,7 +112,7 @@ def _plan(options: argparse.Namespace) -> Job:
     output = Path(options.output).absolute()
     parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
     folder = Path(parent).resolve() / f".{output.name}.{os.getpid()}"
-    return Job(
+    return MapReduceJob(
         options.app, source, arguments, reader, splits, options.reduces, folder,
         options.skip_bad_records,
     )  # fmt: skip

@@ -43,7 +43,7 @@ MOST_REDONE = 1000
 
 
 @dataclass(frozen=True)
-class Job:
+class MapReduceJob:
     """``splits``: by the name of their map task. ``source``: content of the app's file;
     ``app_path``: its path, for messages. ``most_bad``: number of records for which the app may
     fail, in each map task."""

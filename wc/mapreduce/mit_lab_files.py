@@ -16,12 +16,12 @@ from wc.core.files.links import without_secret
 from wc.jobs.manifests.splits import FileSplit
 from wc.mapreduce import runs
 from wc.mapreduce.encoding import decode
-from wc.mapreduce.job import Job
+from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.output import PART, fields
 from wc.mapreduce.readers import records
 
 
-def write_between(job: Job, folder: Path) -> None:
+def write_between(job: MapReduceJob, folder: Path) -> None:
     """Write the map tasks' texts and pairs. Raises OSError."""
     for name, split in job.splits.items():
         path = folder / f"{_prefix(job)}-{name}"
@@ -32,7 +32,7 @@ def write_between(job: Job, folder: Path) -> None:
                     file.writelines(_json(decode(key), decode(value)) for key, value in block)
 
 
-def write_results(job: Job, folder: Path) -> None:
+def write_results(job: MapReduceJob, folder: Path) -> None:
     """Write the output of the reduce tasks. Raises OSError."""
     rows = []
     for number in range(job.reduces):
@@ -45,7 +45,7 @@ def write_results(job: Job, folder: Path) -> None:
     (folder / _prefix(job)).write_text(text, "utf-8")
 
 
-def _prefix(job: Job) -> str:
+def _prefix(job: MapReduceJob) -> str:
     paths = (split.path for split in job.splits.values() if isinstance(split, FileSplit))
     names = {Path(without_secret(path)).name for path in paths}
     return f"mrtmp.{names.pop() if len(names) == 1 else Path(job.app_path).stem}"

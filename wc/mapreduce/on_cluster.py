@@ -10,11 +10,11 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.splits import Split
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import Tasks
-from wc.mapreduce.job import Job
+from wc.mapreduce.job import MapReduceJob
 
 
-def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> Job:
-    return Job(
+def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> MapReduceJob:
+    return MapReduceJob(
         tasks.app, tasks.source, tasks.arguments, tasks.reader, splits, tasks.reduces,
         Path(tasks.folder), tasks.most_bad,
     )  # fmt: skip

@@ -26,7 +26,7 @@ from wc.transfer.records import (
     Base,
     DeadSplit,
     Dots,
-    Job,
+    JobRecord,
     ManifestCopy,
     RetractedDots,
     Seal,
@@ -93,7 +93,7 @@ def _write(path: Path, replica: Replica, specs: Iterable[JobSpec]) -> int:
     dots = 0
     with closing(Writer(path, TABLES)) as writer:
         for spec in specs:
-            write(writer, Job(spec.name, spec.to_json()))
+            write(writer, JobRecord(spec.name, spec.to_json()))
             for origin in spec.origins:
                 dots += _Origin(writer, replica, spec.name, origin).write()
         writer.finish()

@@ -25,7 +25,7 @@ from wc.transfer.records import (
     Base,
     DeadSplit,
     Dots,
-    Job,
+    JobRecord,
     ManifestCopy,
     Record,
     RetractedDots,
@@ -74,7 +74,7 @@ def merge_file(
 def _records(path: Path, job: str, seen: list[str]) -> Iterator[Record]:
     """Yield the records of one job, or of all; add all jobs of the file to ``seen``."""
     for record in read(path):
-        if isinstance(record, Job):
+        if isinstance(record, JobRecord):
             seen.append(record.job)
         if job in ("", record.job):
             yield record
@@ -101,7 +101,7 @@ class _Merge:
 
     def take(self, record: Record) -> None:
         match record:
-            case Job(spec=spec):
+            case JobRecord(spec=spec):
                 self._job(JobSpec.from_json(spec))
             case Seal(job=job, origin=origin, revision=revision, total=total, retracted=retracted):
                 self._target.job(job).seal(origin, revision, total, retracted)

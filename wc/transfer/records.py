@@ -26,7 +26,7 @@ from wc.transfer.state_file import Row, StateError, damaged
 MOST_DOTS = 2**32 - 1
 
 
-class Job(NamedTuple):
+class JobRecord(NamedTuple):
     """A job and its specification, as JSON."""
 
     job: str
@@ -94,7 +94,7 @@ class DeadSplit(NamedTuple):
     error: str
 
 
-Record = Job | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit
+Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit
 
 _KEY = "job TEXT, origin TEXT"
 #: Tables in the order in which they are merged (docs/formats.md).
@@ -109,7 +109,7 @@ TABLES = {
     "dead": f"{_KEY}, seq INTEGER, error TEXT",
 }
 _KINDS: dict[str, Any] = {
-    "jobs": Job,
+    "jobs": JobRecord,
     "seals": Seal,
     "manifests": ManifestCopy,
     "bases": Base,

@@ -25,7 +25,7 @@ from wc.counts import delta
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.spec import JobSpec
-from wc.mapreduce.job import Job
+from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.on_cluster import job_of, map_task, splits_of
 from wc.worker import task_process
 from wc.worker.count_split import TaskFailed
@@ -77,7 +77,7 @@ class Task:
             pass
         return delta.pack(self._counted)
 
-    def _job_and_task(self) -> tuple[Job, str | int]:
+    def _job_and_task(self) -> tuple[MapReduceJob, str | int]:
         """Return the map-reduce job and its task: a map task's name or a reduce task's number."""
         if self._tasks.kind == "map":
             return job_of(self._tasks, {self._name: self._split}), self._name
@@ -108,7 +108,7 @@ class Task:
                     raise
                 log.warning("%s, tried again", error)
 
-    def _run_once(self, job: Job, task: str | int) -> Generator[bytes, None, None]:
+    def _run_once(self, job: MapReduceJob, task: str | int) -> Generator[bytes, None, None]:
         """Run the task once. Raises TaskFailed."""
         receiver, sender = _context.Pipe(duplex=False)
         process = _context.Process(

@@ -20,14 +20,14 @@ from multiprocessing.connection import Connection
 from wc.core.files.printable import printable
 from wc.inputs.split_reader import BadInput, InputChanged
 from wc.mapreduce.app import AppError
-from wc.mapreduce.job import Job
+from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.runs import DamagedRun
 
 #: Errors whose text says what is wrong and where; others need a traceback.
 CLEAR_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
 
 
-def run(job: Job, task: str | int, log: str, sender: Connection) -> None:
+def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> None:
     """Run a map task (a name) or a reduce task (a number).
 
     Sends the path of each small file before it is read, and at the end a list: the task's counters,

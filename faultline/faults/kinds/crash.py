@@ -13,7 +13,7 @@ from random import Random
 from faultline.faults.actions import begin, end
 from faultline.faults.answers import Begun, Ended
 from faultline.faults.kind import FaultCommands, Kind, Strike, aside
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.remote import ANSWER_SECONDS
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector, run_as
@@ -58,7 +58,7 @@ CRASH_WORKER = Kind(
 
 
 def crash_worker(
-    request: Request, *, at: Typed, once: bool, probability: Given, off: bool
+    request: FaultCall, *, at: Typed, once: bool, probability: Given, off: bool
 ) -> Result[Begun | Ended]:
     if off:
         if at or once or probability is not None:

@@ -14,7 +14,7 @@ from faultline.faults.actions import LastingInjection, end
 from faultline.faults.answers import Begun, Ended, Hit, PowerCut
 from faultline.faults.host.engine import FaultRequest
 from faultline.faults.kind import HOST, FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector
 from provision.host.disk import refusal
@@ -49,7 +49,7 @@ POWER_CUT = replace(
 class _OnHosts(LastingInjection):
     """One fault on several hosts. As with partitions, its ID is its target, so faults add up."""
 
-    def __init__(self, request: Request, kind: Kind) -> None:
+    def __init__(self, request: FaultCall, kind: Kind) -> None:
         super().__init__(request, kind)
         self.id = kind.id(secrets.token_hex(3))
 
@@ -62,7 +62,7 @@ def _check(target: Target) -> str:
     return target.tool("faults.host.disk", "check", target.folder)
 
 
-def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
+def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
     if off:
         if request.for_ is not None or request.random:
             raise UsageError("--off ends the fault: allowed with --host only")
@@ -83,7 +83,7 @@ def fill_disk(request: Request, *, off: bool) -> Result[Begun | Ended]:
         return fault.finish()
 
 
-def power_cut(request: Request) -> Result[PowerCut]:
+def power_cut(request: FaultCall) -> Result[PowerCut]:
     with _PowerCut(request) as fault:
         lasts = request.for_ is not None
         if request.dry_run and not lasts:
@@ -100,7 +100,7 @@ def power_cut(request: Request) -> Result[PowerCut]:
 class _PowerCut(_OnHosts):
     """All hosts stop at one moment, and only then die: so none acts on the death of another."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: FaultCall) -> None:
         super().__init__(request, POWER_CUT)
         self._answer = cast("PowerCut", self.answer)
         self._answer["killed"], self._answer["shortened"] = [], {}

@@ -13,7 +13,7 @@ from typing import cast
 from faultline.faults.actions import LastingInjection, begin, end, inject_once
 from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
 from faultline.faults.kind import FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
@@ -28,7 +28,7 @@ KILL_DRIVER = KILL.short("kill-driver", "driver", drawn_as="kill-driver")
 KILL_REDIS = KILL.short("kill-redis", "redis", ends="kill-redis --off", drawn_as="kill-redis")
 
 
-def kill(request: Request, kind: Kind) -> Result[Killed]:
+def kill(request: FaultCall, kind: Kind) -> Result[Killed]:
     def commands(target: Target) -> FaultCommands:
         apply = target.signal("KILL", "$FAULT_BEFORE")
         return FaultCommands("killed by SIGKILL", apply, before=target.process)
@@ -36,7 +36,7 @@ def kill(request: Request, kind: Kind) -> Result[Killed]:
     return inject_once(request, kind, commands)
 
 
-def kill_until_deadline(request: Request) -> Result[KeptDown]:
+def kill_until_deadline(request: FaultCall) -> Result[KeptDown]:
     def commands(target: Target) -> FaultCommands:
         # An interrupted kill may have left the program paused.
         heal = f"{target.signal('CONT', '$FAULT_BEFORE')}; {target.start}"
@@ -64,7 +64,7 @@ def lasting_kill() -> Kind:
 
 
 def kill_redis(
-    request: Request, *, primary: bool, every: Given, off: bool
+    request: FaultCall, *, primary: bool, every: Given, off: bool
 ) -> Result[Killed | Begun | Ended]:
     if off:
         if every is not None or request.for_ is not None or request.random:

@@ -17,8 +17,8 @@ from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
 from faultline.faults.network.partition import PartitionSpec, affected_hosts, commands
 from faultline.faults.network.topology import connected, pairs
-from faultline.faults.options import Request
-from faultline.faults.report import NoEffectError, Report
+from faultline.faults.options import FaultCall
+from faultline.faults.report import FaultReport, NoEffectError
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Host, Inventory
@@ -45,7 +45,7 @@ PARTITION = Kind(
 )  # fmt: skip
 
 
-def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Result[Partitioned]:
+def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> Result[Partitioned]:
     inventory, dry_run = request.inventory, request.dry_run
     spec, command, seed = parse_partition(inventory, shape)
     seconds, tag, firewall = (
@@ -60,7 +60,7 @@ def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Re
     )  # fmt: skip
     if seed is not None:
         answer["seed"] = seed
-    report = Report(request.listener, answer)
+    report = FaultReport(request.listener, answer)
     report.say(f"{command}: {'would be ' * dry_run}{name}, for {seconds:g} s")
     if not firewall:
         report.say(stalls.NOTE)
@@ -93,7 +93,9 @@ def partition(request: Request, shape: PartitionOptions, unmeasured: bool) -> Re
     return report.result()
 
 
-def _begin(hosts: Hosts, orders: dict[Host, FaultRequest], report: Report[Partitioned]) -> bool:
+def _begin(
+    hosts: Hosts, orders: dict[Host, FaultRequest], report: FaultReport[Partitioned]
+) -> bool:
     """Begin a partition on all its hosts. If one refuses, end it on all and return False."""
 
     def work(host: Host) -> None:
@@ -110,7 +112,9 @@ def _begin(hosts: Hosts, orders: dict[Host, FaultRequest], report: Report[Partit
     return True
 
 
-def _measure(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned], until: float) -> None:
+def _measure(
+    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
+) -> None:
     """Measure which host reaches which. A connection that should be impossible is a failure.
 
     After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from faultline.faults.actions import begin
 from faultline.faults.answers import Begun
 from faultline.faults.kind import FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.reporting.result import Result
 
@@ -13,7 +13,7 @@ PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, drawn_as="pause")
 PAUSE_WORKER = PAUSE.short("pause-worker", "worker", ends="resume-worker", drawn_as="pause")
 
 
-def pause(request: Request, kind: Kind) -> Result[Begun]:
+def pause(request: FaultCall, kind: Kind) -> Result[Begun]:
     def commands(target: Target) -> FaultCommands:
         return FaultCommands(
             text="stopped by SIGSTOP",

@@ -12,7 +12,7 @@ from typing import Any
 from faultline.faults.actions import LastingInjection
 from faultline.faults.answers import Begun, Measured
 from faultline.faults.kind import FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.report import NoEffectError
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector
@@ -29,7 +29,7 @@ SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_a
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 
 
-def slow(request: Request, kind: Kind, cpu: Given, to: Given, unmeasured: bool) -> Result[Begun]:
+def slow(request: FaultCall, kind: Kind, cpu: Given, to: Given, unmeasured: bool) -> Result[Begun]:
     """A limit without an effect is a failure, unless it ended before the measurement did."""
     with LastingInjection(request, kind) as fault:
         limits = _limits(fault, cpu, to)

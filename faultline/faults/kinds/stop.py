@@ -8,7 +8,7 @@ from faultline.faults.actions import LastingInjection
 from faultline.faults.answers import Begun
 from faultline.faults.host.family import STOP_SECONDS
 from faultline.faults.kind import FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.host.supervisord.supervision import supervisorctl
 from provision.reporting.result import Result
@@ -17,7 +17,7 @@ STOP = Kind("stop", "stops", ends="start", lasts=True, loses_data=True, drawn_as
 STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="stop-redis")
 
 
-def stop(request: Request, kind: Kind) -> Result[Begun]:
+def stop(request: FaultCall, kind: Kind) -> Result[Begun]:
     def commands(target: Target) -> FaultCommands:
         # Redis may take minutes to save its data, and `halt` would not wait.
         by_supervisord = f"{supervisorctl(target.folder)} stop {target.supervised}"

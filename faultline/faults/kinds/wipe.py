@@ -6,7 +6,7 @@ from faultline.faults import remote
 from faultline.faults.actions import Injection
 from faultline.faults.answers import Hit, Wiped
 from faultline.faults.kind import FaultCommands, Kind
-from faultline.faults.options import Request
+from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.connect.contract import Connector, run_as
 from provision.host import server_commands
@@ -19,7 +19,7 @@ WIPE_SECONDS = 60.0
 READY_SECONDS = 30
 
 
-def wipe_redis(request: Request, *, yes: bool) -> Result[Wiped]:
+def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
     with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
         orders = {one: fault.order(one, _commands(one), WIPE_SECONDS) for one in fault.targets}
         lost = f"All that it holds is lost, on disk too. {_recovery_source(fault.targets)}."

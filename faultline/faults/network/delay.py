@@ -12,7 +12,7 @@ from faultline.faults.answers import Partitioned
 from faultline.faults.network import reachability
 from faultline.faults.network.partition import PartitionSpec
 from faultline.faults.remote import ANSWER_SECONDS
-from faultline.faults.report import NoEffectError, Report
+from faultline.faults.report import FaultReport, NoEffectError
 from provision.connect.hosts import Hosts, divided
 from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.model import Host
@@ -24,7 +24,9 @@ SPARE_SECONDS, LONGEST_SECONDS = 0.8, 10.0
 LEAST_PART = 0.9
 
 
-def for_kernels(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned]) -> PartitionSpec:
+def for_kernels(
+    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
+) -> PartitionSpec:
     """Return the partition with netem if all senders have that, else with NFQUEUE.
 
     Receivers that lack NFQUEUE then are errors. Silent hosts fail later, when the partition begins.
@@ -45,7 +47,9 @@ def for_kernels(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned]) 
     return replace(spec, by_nfqueue=True)
 
 
-def measure(hosts: Hosts, spec: PartitionSpec, report: Report[Partitioned], until: float) -> None:
+def measure(
+    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
+) -> None:
     """Measure the round trips between all hosts. One that is shorter than its delays is a failure.
 
     After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 import psutil
 
-from faultline.grader.grades.records import Record, Store
+from faultline.grader.grades.records import GradeRecord, Store
 from faultline.grader.grading import Data, GradedRun, grade
 from faultline.grader.intake.submissions import Submission
-from faultline.grader.judge import Verdict
+from faultline.grader.judge import RunVerdict
 from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import Outcome
 from faultline.grader.surroundings import Surroundings
@@ -29,7 +29,7 @@ def grade_all(
     surroundings: Surroundings,
     jobs: int,
     show: Callable[[str], None],
-    each: Callable[[GradedRun, Record], None],
+    each: Callable[[GradedRun, GradeRecord], None],
 ) -> None:
     """Do all runs that the records miss, and store them. ``each`` is called after a run.
 
@@ -42,7 +42,7 @@ def grade_all(
         for fault in record.settings.faults
     ]
     waiting = deque(series)
-    running: dict[Future[GradedRun], tuple[Submission, Record, str]] = {}
+    running: dict[Future[GradedRun], tuple[Submission, GradeRecord, str]] = {}
     began, done = time.monotonic(), 0
     own: defaultdict[str, OwnCount] = defaultdict(OwnCount)
     with ThreadPoolExecutor(jobs) as pool:
@@ -78,7 +78,12 @@ def grade_all(
 
 
 def _result(
-    future: Future[GradedRun], submission: Submission, record: Record, fault: str, *, first: bool
+    future: Future[GradedRun],
+    submission: Submission,
+    record: GradeRecord,
+    fault: str,
+    *,
+    first: bool,
 ) -> GradedRun:
     """Return a run's result; "unknown" if the run itself failed. Raises CommandError if that was
     the first one: then this machine can run none."""
@@ -88,7 +93,7 @@ def _result(
         if first and isinstance(error, CommandError):
             raise
         cause = f"the grader failed: {type(error).__name__}: {error}"
-        verdict, outcome = Verdict("unknown", 0, {}, cause), Outcome(cause, 0.0)
+        verdict, outcome = RunVerdict("unknown", 0, {}, cause), Outcome(cause, 0.0)
         number, limit = record.missing(fault)[0], record.settings.seconds
         run = GradedRun(submission.name, fault, number, limit, verdict, outcome)
     return replace(run, submission=submission.name)

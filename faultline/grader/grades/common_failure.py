@@ -8,13 +8,13 @@ from collections.abc import Sequence
 
 from faultline.grader.causes import exception
 from faultline.grader.cells import plain
-from faultline.grader.grades.records import Record
+from faultline.grader.grades.records import GradeRecord
 
 #: Fewer submissions may fail alike by chance.
 FEWEST = 3
 
 
-def common_failure(records: Sequence[Record]) -> str:
+def common_failure(records: Sequence[GradeRecord]) -> str:
     """Return a message for the teacher if more than half of the submissions have one exception."""
     graded = [record for record in records if not record.reason]
     failed: defaultdict[str, dict[str, str]] = defaultdict(dict)

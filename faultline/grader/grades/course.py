@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.printed import Grades, Progress
-from faultline.grader.grades.records import Record, Store
+from faultline.grader.grades.records import GradeRecord, Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
@@ -49,7 +49,7 @@ def grade_folder(
             progress.listener.warn(f"{output} has {plural(stored, 'run')} already")
         progress.begin(records)
 
-        def each(run: GradedRun, record: Record) -> None:
+        def each(run: GradedRun, record: GradeRecord) -> None:
             progress.add(run, record)
             if record.complete:
                 table.write(place, store.shown(), points)

@@ -8,10 +8,10 @@ from textwrap import fill, indent
 
 from faultline.grader.cells import plain
 from faultline.grader.grades.points import earned, total
-from faultline.grader.grades.records import Record, Result
+from faultline.grader.grades.records import GradeRecord, Result
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
-from faultline.grader.judge import Verdict
+from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import FAULTS, WORDS, WORDS_QUESTION
 from provision.reporting.formats import plural
 from provision.reporting.output import with_program_name
@@ -28,11 +28,11 @@ SUMMARY: Mapping[Result, str] = {
 LINES = 15
 
 
-def feedback(record: Record, points: Mapping[str, float]) -> str:
+def feedback(record: GradeRecord, points: Mapping[str, float]) -> str:
     return "\n".join(_parts(record, points))
 
 
-def _parts(record: Record, points: Mapping[str, float]) -> Iterator[str]:
+def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     yield f"# Feedback for {record.submission}\n"
     if record.reason:
         yield _folded(f"Your submission was not graded: {record.reason}.") + "\n"
@@ -70,7 +70,7 @@ def _parts(record: Record, points: Mapping[str, float]) -> Iterator[str]:
     yield ""
 
 
-def _runs(record: Record, fault: str) -> str:
+def _runs(record: GradeRecord, fault: str) -> str:
     """Return the result under a fault in words, with the number of runs."""
     runs, result = record.under(fault), record.result(fault)
     failed = [str(run.number) for run in runs if not run.verdict.correct]
@@ -81,7 +81,7 @@ def _runs(record: Record, fault: str) -> str:
     return f"**{result}** in run {', '.join(failed)}{left_out}"
 
 
-def _reason(verdict: Verdict) -> Iterator[str]:
+def _reason(verdict: RunVerdict) -> Iterator[str]:
     yield _folded(f"Reason: {plain(verdict.cause)}")
     if verdict.words:
         word, (expected, found) = next(iter(verdict.words.items()))

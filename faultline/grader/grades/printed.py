@@ -11,7 +11,7 @@ from typing import Any, TypedDict
 from faultline.grader.cells import cells, plain
 from faultline.grader.grades.common_failure import common_failure
 from faultline.grader.grades.points import earned, total
-from faultline.grader.grades.records import Record
+from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grading import GradedRun
 from provision.reporting.formats import format_duration, format_size, plural
 from provision.reporting.result import Listener, Result, reasons
@@ -45,10 +45,10 @@ class Progress:
         self.listener, self._points, self._as_csv = listener, points, as_csv
         self._out = listener.out or io.StringIO()
         self._table = csv.DictWriter(self._out, FIELDS, lineterminator="\n")
-        self._records: Sequence[Record] = ()
+        self._records: Sequence[GradeRecord] = ()
         self._has_warned = False
 
-    def begin(self, records: Sequence[Record]) -> None:
+    def begin(self, records: Sequence[GradeRecord]) -> None:
         """Show stored runs, and submissions that are not graded."""
         self._records = records
         if self._as_csv:
@@ -64,7 +64,7 @@ class Progress:
                     if run is record.under(run.fault)[-1]:
                         self.add(run, record)
 
-    def add(self, run: GradedRun, record: Record) -> None:
+    def add(self, run: GradedRun, record: GradeRecord) -> None:
         """Show a run, or all runs under a fault after the last of them."""
         if not self._has_warned and (common := common_failure(self._records)):
             self._has_warned = True
@@ -79,7 +79,9 @@ class Progress:
                 cause = plain(words.cause)
                 self.listener.say(f"{record.submission}: words: {words.result}: {cause}")
 
-    def end(self, records: Sequence[Record], rows: Sequence[Mapping[str, Any]]) -> Result[Grades]:
+    def end(
+        self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]]
+    ) -> Result[Grades]:
         """Return the result of all records; ``rows`` are those of grades.csv."""
         common = common_failure(records)
         answer = Grades(
@@ -110,7 +112,7 @@ def _row(run: GradedRun) -> dict[str, Any]:
     return dict(zip(FIELDS, values, strict=True))
 
 
-def _reason_row(record: Record) -> dict[str, Any]:
+def _reason_row(record: GradeRecord) -> dict[str, Any]:
     """Return the row of a submission that is not graded, which has no run."""
     known = {"submission": record.submission, "correct": False, "cause": record.reason}
     return dict.fromkeys(FIELDS, "") | known | {"result": "not graded"}
@@ -123,7 +125,7 @@ def _examples(run: GradedRun) -> list[str]:
     ]
 
 
-def _summary(record: Record, fault: str) -> Iterator[str]:
+def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
     """Yield lines on a submission's runs under one fault, and explain those that failed."""
     runs = record.under(fault)
     right = sum(run.verdict.correct for run in runs)
@@ -147,7 +149,7 @@ def _summary(record: Record, fault: str) -> Iterator[str]:
             yield from (f"    | {plain(text)}" for text in outcome.output.splitlines()[-LINES:])
 
 
-def _table(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[object]:
+def _table(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[object]:
     from rich import box  # noqa: PLC0415 - programs need no tables, and it takes long to import
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415

@@ -18,7 +18,7 @@ import msgspec
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.intake.submissions import Submission
-from faultline.grader.judge import Verdict
+from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import WORDS
 from provision.reporting.exit_codes import UsageError
 
@@ -28,7 +28,7 @@ Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 
 
 @dataclass
-class Record:
+class GradeRecord:
     """A submission's runs, or the ``reason`` why it has none."""
 
     settings: Settings
@@ -55,7 +55,7 @@ class Record:
         return not any(self.missing(fault) for fault in self.settings.faults)
 
     @property
-    def words(self) -> Verdict | None:
+    def words(self) -> RunVerdict | None:
         """Return the verdict on its words: one run with exact counts shows them right."""
         order = ("correct", "wrong", "unknown")
         # Runs that were stored without this verdict were compared with the serial count.
@@ -65,7 +65,7 @@ class Record:
         return min(verdicts, key=lambda verdict: order.index(verdict.result), default=None)
 
     @property
-    def unexplained_words(self) -> Verdict | None:
+    def unexplained_words(self) -> RunVerdict | None:
         """Return the verdict on its words, if it is not correct and no run has the same cause."""
         causes = ["", *(run.verdict.cause for run in self.runs)]
         return self.words if self.words and self.words.cause not in causes else None
@@ -102,7 +102,7 @@ class Store:
         """Read the folder. Raises UsageError if this is no folder, or another command writes
         there."""
         self._settings = settings
-        self._histories: dict[str, list[Record]] = {}
+        self._histories: dict[str, list[GradeRecord]] = {}
         try:
             folder.mkdir(parents=True, exist_ok=True)
             self._file = (folder / RUNS).open("a+b")
@@ -130,7 +130,7 @@ class Store:
             runs, place = self._histories[run.submission][-1].runs, (run.fault, run.number)
             runs[:] = [*(other for other in runs if (other.fault, other.number) != place), run]
         else:
-            record = Record(settings, **stored)
+            record = GradeRecord(settings, **stored)
             self._histories.setdefault(record.submission, []).append(record)
 
     def _save(self, stored: dict[str, Any]) -> None:
@@ -139,7 +139,7 @@ class Store:
         self._file.flush()
         self._apply(stored, self._settings)
 
-    def record(self, submission: Submission) -> Record:
+    def record(self, submission: Submission) -> GradeRecord:
         """Return the record of a submission, a new one if its files or versions have changed.
 
         It has no runs that nobody could judge, or whose result another time limit could change.
@@ -159,7 +159,7 @@ class Store:
         )
         return same and is_known
 
-    def begin(self, submission: Submission) -> Record:
+    def begin(self, submission: Submission) -> GradeRecord:
         """Begin a new record of a submission."""
         names = ("digest", "reason")
         self._save(
@@ -171,13 +171,13 @@ class Store:
         """Add a run to its submission's record, without its counts: they may be large."""
         self._save({"run": asdict(replace(run, outcome=replace(run.outcome, counts={})))})
 
-    def shown(self) -> list[Record]:
+    def shown(self) -> list[GradeRecord]:
         """Return a record for each submission, by name.
 
         While one is graded again, this is its last complete record.
         """
         return [self._shown(history) for _, history in sorted(self._histories.items())]
 
-    def _shown(self, history: Sequence[Record]) -> Record:
+    def _shown(self, history: Sequence[GradeRecord]) -> GradeRecord:
         same = [record for record in history if record.digest == history[-1].digest]
         return next((record for record in reversed(same) if record.complete), history[-1])

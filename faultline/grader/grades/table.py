@@ -12,7 +12,7 @@ from typing import Any
 from faultline.grader.cells import cells
 from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import earned, total
-from faultline.grader.grades.records import Record
+from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grades.settings import FEEDBACK, GRADES
 from faultline.grader.sandbox.task import WORDS
 from provision.user_files import user_file
@@ -24,7 +24,7 @@ RESERVED = re.compile(r"(?i)(con|prn|aux|nul|com\d|lpt\d)(?![^.])")
 LONGEST = 50
 
 
-def rows(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[dict[str, Any]]:
+def rows(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[dict[str, Any]]:
     """Yield a row for each record."""
     names = _file_names([record.submission for record in records])
     for record, name in zip(records, names, strict=True):
@@ -40,7 +40,7 @@ def rows(records: Sequence[Record], points: Mapping[str, float]) -> Iterator[dic
         yield row | last
 
 
-def cause(record: Record) -> str:
+def cause(record: GradeRecord) -> str:
     """Return the reason for the first failure under each fault, and for other words."""
     failed = {run.fault: run for run in reversed(record.runs) if not run.verdict.correct}
     causes = [f"{fault}: {failed[fault].verdict.cause}" for fault in record.settings.faults
@@ -50,7 +50,7 @@ def cause(record: Record) -> str:
     return record.reason or "; ".join(causes)
 
 
-def write(folder: Path, records: Sequence[Record], points: Mapping[str, float]) -> bool:
+def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, float]) -> bool:
     """Write all files. Return whether the table has changed."""
     table = list(rows(records, points))
     (folder / FEEDBACK).mkdir(exist_ok=True)

@@ -41,7 +41,7 @@ REPORT_LENGTH = 400
 IDLE_SECONDS = 5.0
 
 
-class Host:
+class Sandbox:
     """One run of a submission."""
 
     def __init__(self, task: Task, python: str, server: str) -> None:
@@ -209,7 +209,7 @@ def main() -> None:
     _check(task, python, server)
     print("{}", flush=True)  # the host exists, whatever the submission does to it
     try:
-        outcome = Host(task, python, server).run()
+        outcome = Sandbox(task, python, server).run()
     except submission.CannotInstall as error:
         outcome = Outcome(str(error), 0.0)
     except Exception as error:

@@ -26,7 +26,7 @@ TASK_SECONDS = 600.0
 
 
 @dataclass(frozen=True)
-class Request:
+class MapReduceRequest:
     """The options of a map-reduce job.
 
     ``is_new``: the name was made for this job, so no other job has it. ``maps``: the approximate
@@ -57,7 +57,7 @@ def request(
     no_speculation: bool = False,
     task_timeout: Given = None,
     skip_bad_records: Given = None,
-) -> Request:
+) -> MapReduceRequest:
     """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
     if not inventory.job.shared_files:
         raise UsageError(
@@ -93,7 +93,7 @@ def request(
     )
     number = count(1, 100_000).optional("--maps", maps, 0)
     globs = input_patterns.joined(inputs)
-    return Request(job_name, not name, globs, number, not no_speculation, tasks)
+    return MapReduceRequest(job_name, not name, globs, number, not no_speculation, tasks)
 
 
 def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:

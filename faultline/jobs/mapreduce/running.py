@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from faultline.jobs.mapreduce import output
 from faultline.jobs.mapreduce.hosts import ask, has_output_here
-from faultline.jobs.mapreduce.request import Request
+from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying, submission
 from faultline.jobs.planning.deal_files import Row, size_of
 from faultline.jobs.planning.plan_files import plan
-from faultline.jobs.planning.submission import Job
+from faultline.jobs.planning.submission import SubmittedJob
 from faultline.jobs.progress import progress_bar, workers
 from faultline.jobs.progress.job_progress import Progress, follow
 from faultline.jobs.progress.job_results import figures, summary_lines
@@ -27,7 +27,7 @@ from faultline.jobs.progress.recording import try_to_record
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.runs import recorded
-from faultline.wc_client.hosts import Answer, Cluster, HostError
+from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
 from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.result import Listener
 from wc.jobs.tasks import Tasks
@@ -44,7 +44,10 @@ class IncompleteJobError(CommandError):
 
 
 def run(
-    cluster: Cluster, request: Request, listener: Listener, begun: Callable[[], None]
+    cluster: WordCountHosts,
+    request: MapReduceRequest,
+    listener: Listener,
+    begun: Callable[[], None],
 ) -> Answer:
     """Run a map-reduce job. Returns a summary (wc/mapreduce/summary.py).
 
@@ -60,7 +63,9 @@ def run(
     tasks = replace(tasks, reader=app["reader"])
     with _cleanup_on_error(cluster, request, resumed=app["known"]) as keep:
 
-        def follow_tasks(name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> Job:
+        def follow_tasks(
+            name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
+        ) -> SubmittedJob:
             def began(_: str) -> None:
                 keep()
                 begun()
@@ -118,7 +123,7 @@ def run(
 
 @contextmanager
 def _cleanup_on_error(
-    cluster: Cluster, request: Request, *, resumed: bool
+    cluster: WordCountHosts, request: MapReduceRequest, *, resumed: bool
 ) -> Iterator[Callable[[], None]]:
     """Delete the intermediate files after an error, unless workers may still use them.
 
@@ -142,15 +147,15 @@ def _cleanup_on_error(
         raise
 
 
-def _inputs(cluster: Cluster, request: Request, listener: Listener) -> list[Row]:
+def _inputs(cluster: WordCountHosts, request: MapReduceRequest, listener: Listener) -> list[Row]:
     listings = plan(cluster, request.input, "whitespace", True, report=listener.say)
     return [row for listing in listings.values() for row in listing]
 
 
 def _options(
-    request: Request, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
-) -> specifying.Request:
-    return specifying.Request(
+    request: MapReduceRequest, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
+) -> specifying.JobRequest:
+    return specifying.JobRequest(
         input=request.input,
         name=name,
         tokenizer="whitespace",
@@ -165,7 +170,9 @@ def _options(
     )
 
 
-def _conclude(cluster: Cluster, job: Job, progress: Progress, listener: Listener) -> None:
+def _conclude(
+    cluster: WordCountHosts, job: SubmittedJob, progress: Progress, listener: Listener
+) -> None:
     """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
     data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data))
@@ -180,7 +187,7 @@ def _conclude(cluster: Cluster, job: Job, progress: Progress, listener: Listener
         )
 
 
-def _counters(cluster: Cluster, job: str) -> list[tuple[str, int]]:
+def _counters(cluster: WordCountHosts, job: str) -> list[tuple[str, int]]:
     answer = cluster.first(
         lambda host: cluster.ask(host, "top", "--job", job, "--limit", "0"),
         cluster.inventory.replicas,

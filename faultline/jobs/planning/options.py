@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from faultline.jobs import option_values
 from faultline.jobs.planning import commit_variants, input_patterns
-from faultline.jobs.planning.specifying import Request
+from faultline.jobs.planning.specifying import JobRequest
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Typed, count
@@ -27,7 +27,7 @@ def job_request(
     commit: Typed = None,
     update: bool = False,
     repair: Typed = None,
-) -> Request:
+) -> JobRequest:
     """Return the request for a job. Raises UsageError."""
     if update and not name:
         raise UsageError("--update: name the job whose files have changed, --name NAME")
@@ -50,7 +50,7 @@ def job_request(
             '--write-quorum: not with replication = "wait", where [workers] write_quorum in the'
             f" inventory ({inventory.workers.write_quorum}) holds for all jobs"
         )
-    return Request(
+    return JobRequest(
         input=input_patterns.joined(inputs),
         name=name or "",
         tokenizer=option_values.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer),

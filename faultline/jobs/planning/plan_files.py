@@ -11,7 +11,7 @@ from typing import Any
 
 from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.input_patterns import fits_argument
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.core.files.links import without_secrets
@@ -24,7 +24,7 @@ FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
 
 
 def plan(
-    cluster: Cluster,
+    cluster: WordCountHosts,
     pattern: str,
     tokenizer: str,
     shared: bool,
@@ -66,7 +66,7 @@ def plan(
 
 @contextmanager
 def _reporting(
-    cluster: Cluster, hosts: Iterable[Host], report: Callable[[str], None]
+    cluster: WordCountHosts, hosts: Iterable[Host], report: Callable[[str], None]
 ) -> Iterator[None]:
     stop = threading.Event()
 

@@ -38,7 +38,7 @@ BEGIN_SECONDS, BEGIN_SECONDS_EACH = 2.0, 20e-6
 
 
 @dataclass(frozen=True)
-class Request:
+class JobRequest:
     """The options of a job.
 
     ``input``: globs in the form of input_patterns.py, or "". ``name``: may be "". ``is_new``: no
@@ -78,7 +78,7 @@ def require_good_name(name: str) -> None:
         )
 
 
-def require_same(request: Request, spec: JobSpec) -> None:
+def require_same(request: JobRequest, spec: JobSpec) -> None:
     """Raise JobError unless this existing job is the requested one."""
     if not request.input:
         return
@@ -116,7 +116,7 @@ def require_same(request: Request, spec: JobSpec) -> None:
         )
 
 
-def specify(inventory: Inventory, request: Request, shares: dict[str, list[Row]]) -> JobSpec:
+def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Row]]) -> JobSpec:
     """Return the specification of a job with these files for each origin."""
     sizes = [size_of(row) for share in shares.values() for row in share]
     total = sum(sizes)

@@ -15,10 +15,10 @@ from dataclasses import dataclass, replace
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import Row, assign_files, files_per_split
 from faultline.jobs.planning.plan_files import plan
-from faultline.jobs.planning.specifying import Request, require_good_name, require_same, specify
+from faultline.jobs.planning.specifying import JobRequest, require_good_name, require_same, specify
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, Cluster, HostError
+from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
@@ -31,7 +31,7 @@ ACTIVATION_TRIES = 3
 
 
 @dataclass(frozen=True)
-class Job:
+class SubmittedJob:
     """A job on the hosts: its specification, and whether it existed before."""
 
     spec: JobSpec
@@ -43,12 +43,12 @@ class Job:
 
 
 def start(
-    cluster: Cluster,
-    request: Request,
+    cluster: WordCountHosts,
+    request: JobRequest,
     begun: Callable[[str], None],
     delete: Callable[[str], None] | None = None,
     report: Callable[[str], None] = lambda _: None,
-) -> Job:
+) -> SubmittedJob:
     """Start the job, or attach to the one of that name. Raises JobError, HostError.
 
     ``begun(name)`` is called just before the first host may start: from then on the job exists.
@@ -65,7 +65,7 @@ def start(
         results = activate(cluster, spec)
         if all(isinstance(answer, HostError) for answer in results.values()):
             results_or_raise(results)
-        return Job(spec, attached=True)  # one host that answers is enough
+        return SubmittedJob(spec, attached=True)  # one host that answers is enough
     if not request.input:
         unknown = f"there is no job {request.name!r} to attach to; " if request.name else ""
         raise JobError(f"{unknown}name the files to count: --input '/path/*.txt'")
@@ -86,10 +86,10 @@ def start(
     begun(spec.name)
     cluster.ask(cluster.inventory.host(first), "prepare", "--activate", stdin=job.request(first))
     _activate_others(cluster, job)
-    return Job(spec, attached=False)
+    return SubmittedJob(spec, attached=False)
 
 
-def _activate_others(cluster: Cluster, job: Submission) -> None:
+def _activate_others(cluster: WordCountHosts, job: Submission) -> None:
     """Activate a job that has started on its first origin. Raises HostError.
 
     If two controllers start a job of the same name, the first origin decides: the one that
@@ -108,7 +108,7 @@ def _activate_others(cluster: Cluster, job: Submission) -> None:
 
 
 def files_by_origin(
-    cluster: Cluster, request: Request, report: Callable[[str], None] = lambda _: None
+    cluster: WordCountHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> dict[str, list[Row]]:
     """Return each origin's files: a share if all hosts see the same files, else its own.
 
@@ -151,14 +151,14 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 
 
 def prepare(
-    cluster: Cluster, job: Submission, origins: Iterable[str]
+    cluster: WordCountHosts, job: Submission, origins: Iterable[str]
 ) -> dict[str, Answer | HostError]:
     """Store the job durably on these origins, without starting it. Returns answers by host."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
 
 
-def prepare_silent(cluster: Cluster, job: Submission, names: job_names.Names | None) -> None:
+def prepare_silent(cluster: WordCountHosts, job: Submission, names: job_names.Names | None) -> None:
     """Prepare the origins that did not tell their names, before all others. Raises HostError.
 
     Such a host may have begun a job of this name and then gone down. The others must not replace
@@ -169,7 +169,7 @@ def prepare_silent(cluster: Cluster, job: Submission, names: job_names.Names | N
 
 
 def activate(
-    cluster: Cluster, spec: JobSpec, hosts: Iterable[Host] | None = None
+    cluster: WordCountHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
 ) -> dict[str, Answer | HostError]:
     """Start a prepared job on these origins, or all, unless it has started there."""
     words = ("activate", "--job", spec.name, "--created", repr(spec.created))

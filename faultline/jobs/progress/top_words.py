@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Sequence
 
 from faultline.jobs import option_values
-from faultline.wc_client.hosts import Cluster
+from faultline.wc_client.hosts import WordCountHosts
 from provision.inventory.model import Host
 from wc.core.records import TopWords
 
 
-def first_words(cluster: Cluster, job: str, limit: int, best: Container[str] = ()) -> TopWords:
+def first_words(
+    cluster: WordCountHosts, job: str, limit: int, best: Container[str] = ()
+) -> TopWords:
     """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD. The hosts
     named in ``best`` are asked first."""
     hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
@@ -21,7 +23,9 @@ def first_words(cluster: Cluster, job: str, limit: int, best: Container[str] = (
     return answer | {"words": answer["words"][:limit]}
 
 
-def ask_top(cluster: Cluster, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
+def ask_top(
+    cluster: WordCountHosts, job: str, limit: int, hosts: Sequence[Host], *more: str
+) -> TopWords:
     words = ("top", "--job", job, "--limit", str(limit), *more)
     answer: TopWords = cluster.first(lambda host: cluster.ask(host, *words), hosts)
     return answer

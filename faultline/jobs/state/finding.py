@@ -6,13 +6,13 @@ import json
 
 from faultline.jobs.state import job_names
 from faultline.jobs.state.job_names import JobError, Names
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec, SpecError
 
 
-def find(cluster: Cluster, name: str = "") -> JobSpec | None:
+def find(cluster: WordCountHosts, name: str = "") -> JobSpec | None:
     """Return the specification of the named or latest job; None if no reachable host has one.
 
     The name of a deleted job finds the job that was started under this name afterwards.
@@ -20,7 +20,7 @@ def find(cluster: Cluster, name: str = "") -> JobSpec | None:
     return look_up(cluster, name)[0]
 
 
-def look_up(cluster: Cluster, name: str) -> tuple[JobSpec | None, Names | None]:
+def look_up(cluster: WordCountHosts, name: str) -> tuple[JobSpec | None, Names | None]:
     """Return what ``find`` does, and also all names if no job has exactly this name."""
     if spec := _find(cluster, name):
         return spec, None
@@ -29,7 +29,7 @@ def look_up(cluster: Cluster, name: str) -> tuple[JobSpec | None, Names | None]:
     return (_find(cluster, later) if later else None), names
 
 
-def _find(cluster: Cluster, name: str) -> JobSpec | None:
+def _find(cluster: WordCountHosts, name: str) -> JobSpec | None:
     origins = cluster.inventory.origins
     results = cluster.on_all(lambda host: cluster.ask(host, "job", "--job", name), origins)
     specs = [spec for spec in results.values() if not isinstance(spec, HostError) and spec]
@@ -42,7 +42,7 @@ def _find(cluster: Cluster, name: str) -> JobSpec | None:
     return max(found, key=lambda spec: spec.created, default=None)
 
 
-def require(cluster: Cluster, name: str = "") -> JobSpec:
+def require(cluster: WordCountHosts, name: str = "") -> JobSpec:
     """Return a job's specification, as ``find`` does. Raises JobError if there is none."""
     spec, names = look_up(cluster, name)
     if spec is None:
@@ -51,7 +51,7 @@ def require(cluster: Cluster, name: str = "") -> JobSpec:
     return spec
 
 
-def all_origins(cluster: Cluster, spec: JobSpec) -> list[Host]:
+def all_origins(cluster: WordCountHosts, spec: JobSpec) -> list[Host]:
     """Return all origins of a job. Raises JobError if one was removed from the inventory."""
     hosts = cluster.origins(spec)
     if removed := set(spec.origins) - {host.name for host in hosts}:

@@ -9,7 +9,7 @@ from typing import TypedDict
 
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ENDED, JobState, job_state, unanswered
-from faultline.wc_client.hosts import Answer, Cluster, HostError
+from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from wc.core.records import HostState, ListedJob
 
@@ -40,7 +40,7 @@ class Listing:
     """The origins of each job."""
 
 
-def ask(cluster: Cluster) -> Listing:
+def ask(cluster: WordCountHosts) -> Listing:
     """Return all jobs. Raises HostError if no host answers."""
     results = cluster.on_all(lambda host: cluster.ask(host, "jobs"), cluster.inventory.replicas)
     reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
@@ -104,7 +104,7 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
         raise JobError(f"job {name} has ended ({state}); fab delete-job --job {name} deletes it")
 
 
-def delete(cluster: Cluster, listing: Listing, names: list[str]) -> dict[str, str]:
+def delete(cluster: WordCountHosts, listing: Listing, names: list[str]) -> dict[str, str]:
     """Delete these jobs on all hosts. Returns {host: reason} for hosts that delete them later.
 
     Raises HostError if no host could delete them.

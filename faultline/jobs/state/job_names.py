@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from itertools import count
 
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.connect.hosts import results_or_raise
 from provision.reporting.exit_codes import CommandError
 
@@ -41,7 +41,7 @@ class Names:
     """Hosts that did not answer, and may have other jobs."""
 
 
-def ask(cluster: Cluster) -> Names:
+def ask(cluster: WordCountHosts) -> Names:
     """Return the names of all jobs. Raises HostError if no host answers."""
     results = cluster.on_all(lambda host: cluster.ask(host, "names"), cluster.inventory.origins)
     reached = [answer for answer in results.values() if not isinstance(answer, HostError)]

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
@@ -104,7 +104,9 @@ class JobState:
         return sum(origin["applied"] for origin in self.origins.values())
 
 
-def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
+def ask(
+    cluster: WordCountHosts, name: str, hosts: Iterable[Host] | None = None
+) -> dict[str, HostState]:
     """Ask each replica's host, or each of `hosts`, about its replica and the job."""
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
     answers = _ask(cluster, name, selected)
@@ -118,7 +120,7 @@ def ask(cluster: Cluster, name: str, hosts: Iterable[Host] | None = None) -> dic
     return answers
 
 
-def _ask(cluster: Cluster, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
+def _ask(cluster: WordCountHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
     results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer

@@ -8,7 +8,7 @@ import secrets
 
 from msgspec.structs import replace
 
-from faultline.jobs.planning.specifying import Request
+from faultline.jobs.planning.specifying import JobRequest
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Typed, count, duration, number, one_of
 from provision.reporting.exit_codes import UsageError
@@ -105,7 +105,7 @@ def rescheduled(stream: Stream, **changes: float) -> Stream:
     return replace(stream, schedule=replace(stream.schedule, **changes))
 
 
-def as_stream(inventory: Inventory, request: Request, stream: Stream) -> Request:
+def as_stream(inventory: Inventory, request: JobRequest, stream: Stream) -> JobRequest:
     """Return the request for a stream with these options. Raises UsageError."""
     workers = inventory.workers
     if stream.policy == "scale" and workers.max_per_host <= workers.per_host:

@@ -15,7 +15,7 @@ from faultline.faults.remote import InForce, in_force
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.progress_bar import repair_notice
 from faultline.runs.seconds import PERCENTILES, merged, percentile
-from faultline.wc_client.hosts import Cluster, HostError
+from faultline.wc_client.hosts import HostError, WordCountHosts
 from provision.reporting.formats import format_size, plural
 from wc.jobs.spec import JobSpec
 
@@ -131,7 +131,9 @@ def in_ms(value: float | None) -> str:
 
 
 @contextmanager
-def reporter(cluster: Cluster, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
+def reporter(
+    cluster: WordCountHosts, spec: JobSpec, out: TextIO
+) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows each progress update."""
     view, stop = StreamView(spec), threading.Event()
     if not out.isatty():

@@ -19,7 +19,7 @@ from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, divided
 from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
-from provision.inventory.programs import Program
+from provision.inventory.programs import UserProgram
 
 #: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
 READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
@@ -180,7 +180,9 @@ def _exits(connector: Connector, folder: str) -> dict[str, float]:
     return {name: float(at) for name, at in found}
 
 
-def _last_words(connector: Connector, inventory: Inventory, host: Host, program: Program) -> str:
+def _last_words(
+    connector: Connector, inventory: Inventory, host: Host, program: UserProgram
+) -> str:
     """Return the end of a program's log, without the repetitions of earlier starts."""
     path = f"{inventory.folder(host)}/log/{program.name}.log"
     printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
@@ -191,7 +193,7 @@ def _last_words(connector: Connector, inventory: Inventory, host: Host, program:
     return "".join(f"\n    {line}" for line in lines)
 
 
-def _advice(printed: str, program: Program, folder: Path) -> list[str]:
+def _advice(printed: str, program: UserProgram, folder: Path) -> list[str]:
     """Return what to write in the inventory if a program misses a module or a file."""
     if missed := re.findall(r"No module named '?(\w+)", printed):
         for name in (f"{missed[-1]}.py", missed[-1]):

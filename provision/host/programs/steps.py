@@ -26,7 +26,7 @@ from provision.host.programs import shipped, view
 from provision.host.programs.readiness import NOT_FOUND
 from provision.inventory.command_lines import fill, split
 from provision.inventory.model import Host, Inventory
-from provision.inventory.programs import Program
+from provision.inventory.programs import UserProgram
 
 
 def files(
@@ -72,7 +72,7 @@ class _Scripts:
     `python` is the environment with its packages, or "".
     """
 
-    def __init__(self, program: Program, inventory: Inventory, host: Host, python: str) -> None:
+    def __init__(self, program: UserProgram, inventory: Inventory, host: Host, python: str) -> None:
         self._python = python
         self._name, self._root = program.name, inventory.folder(host)
         self._folder = program_folder(self._root, program.name)

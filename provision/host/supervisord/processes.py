@@ -15,7 +15,7 @@ STARTED, SPAWNED, STOPPED = "supervisord started with pid", "spawned: ", "stoppe
 
 
 @dataclass(frozen=True)
-class Process:
+class SupervisedProcess:
     """One supervised program. `uptime` is supervisord's text, "" if the program does not run.
 
     `restarts` counts since supervisord's own start. `detail` is supervisord's text about a program
@@ -34,7 +34,7 @@ class Process:
     memory: int | None = None
 
 
-def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[Process]:
+def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
     """Return the processes in supervisord's records; count restarts in the lines of its log.
 
     Extra workers that are not needed are left out.
@@ -56,9 +56,11 @@ def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[Proces
     return sorted(rows, key=lambda process: process.name)
 
 
-def _process(info: dict[str, Any], restarts: int) -> Process:
+def _process(info: dict[str, Any], restarts: int) -> SupervisedProcess:
     name, state, text = info["name"], info["statename"], info["description"]
     if state == "RUNNING":  # "pid 7007, uptime 0:00:12"
         uptime = text.partition("uptime ")[2]
-        return Process(name, state, info["pid"], uptime, restarts, "", **info.get("usage", {}))
-    return Process(name, state, None, "", restarts, text)
+        return SupervisedProcess(
+            name, state, info["pid"], uptime, restarts, "", **info.get("usage", {})
+        )
+    return SupervisedProcess(name, state, None, "", restarts, text)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from faultline.jobs.planning.specifying import Request
+from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import starting
@@ -28,9 +28,9 @@ class Cluster:
         raise HostError(host.name, f"{words[2]} does not exist")
 
 
-def request(name: str = "", watch: str = "") -> Request:
+def request(name: str = "", watch: str = "") -> JobRequest:
     stream = Stream(Schedule(0.0, 0.0, 1.0), watch=watch)
-    return Request("/in/*", name, "whitespace", "strict", 1, shared=True, stream=stream)
+    return JobRequest("/in/*", name, "whitespace", "strict", 1, shared=True, stream=stream)
 
 
 def test_a_folder_that_cannot_be_watched() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from provision.host.supervisord.processes import Process, of_infos
+from provision.host.supervisord.processes import SupervisedProcess, of_infos
 
 
 def said(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
@@ -26,10 +26,10 @@ STATUS = said(
 
 def test_every_state() -> None:
     assert of_infos(STATUS, []) == [
-        Process("driver", "RUNNING", 7007, "0:00:12", 0, ""),
-        Process("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
-        Process("worker-0", "STARTING", None, "", 0, ""),
-        Process(
+        SupervisedProcess("driver", "RUNNING", 7007, "0:00:12", 0, ""),
+        SupervisedProcess("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
+        SupervisedProcess("worker-0", "STARTING", None, "", 0, ""),
+        SupervisedProcess(
             "worker-1",
             "BACKOFF",
             None,
@@ -37,9 +37,9 @@ def test_every_state() -> None:
             0,
             "Exited too quickly (process log may have details)",
         ),
-        Process("worker-2", "FATAL", None, "", 0, "can't find command '/nowhere/python'"),
-        Process("worker-3", "STOPPED", None, "", 0, "Nov 21 02:10 AM"),
-        Process("worker-4", "EXITED", None, "", 0, "Nov 21 02:11 AM"),
+        SupervisedProcess("worker-2", "FATAL", None, "", 0, "can't find command '/nowhere/python'"),
+        SupervisedProcess("worker-3", "STOPPED", None, "", 0, "Nov 21 02:10 AM"),
+        SupervisedProcess("worker-4", "EXITED", None, "", 0, "Nov 21 02:11 AM"),
     ]
 
 

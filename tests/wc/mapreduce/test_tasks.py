@@ -24,7 +24,7 @@ from wc.jobs.manifests.manifest import Manifest
 from wc.mapreduce import map_output, output, runs
 from wc.mapreduce.__main__ import main
 from wc.mapreduce.encoding import encode
-from wc.mapreduce.job import Job
+from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
 
 
@@ -122,7 +122,7 @@ def reduce(word, ones):
 """
     files = expand_all([str(tmp_path / "text")], "whitespace")
     splits = {str(seq): split for seq, split in Manifest(4, files).splits(1, 4)}
-    job = Job("app.py", source, {}, "lines", splits, 1, tmp_path / "job")
+    job = MapReduceJob("app.py", source, {}, "lines", splits, 1, tmp_path / "job")
     job.make_folder()
     for name in splits:
         job.map(name)
@@ -166,7 +166,7 @@ def test_an_app_that_is_not_deterministic_is_found_out(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "import time\ndef map(p, line): yield line, time.monotonic_ns()\nreduce = map"
     (split,) = (s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], "letters")).splits(1, 1))
-    job = Job("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
+    job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
     job.make_folder()
     job.map("0")
     first = (job.folder / "0").read_bytes()
@@ -180,7 +180,7 @@ def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     (tmp_path / "text").write_text("a\n")
     source = "def map(p, line): yield line, 1\ndef reduce(word, ones): yield sum(ones)"
     (split,) = (s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], "letters")).splits(1, 1))
-    job = Job("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
+    job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
     synced = record_syncs(monkeypatch)
     job.make_folder()
     assert synced == ["job", tmp_path.name]

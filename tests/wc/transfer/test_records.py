@@ -24,7 +24,7 @@ from wc.transfer.records import (
     Base,
     DeadSplit,
     Dots,
-    Job,
+    JobRecord,
     ManifestCopy,
     Record,
     RetractedDots,
@@ -35,7 +35,7 @@ from wc.transfer.records import write as write_record
 from wc.transfer.state_file import StateError, Writer
 
 SPEC = JobSpec("books", "/x/\udcff*.txt", "whitespace", "strict", 1, 1, ("h1", "h2"), True, 1.5)
-JOB = Job("books", SPEC.to_json())
+JOB = JobRecord("books", SPEC.to_json())
 PACKED = manifest_file.pack(Manifest(100, [InputFile("/x/a.txt", 250, 7, "none", False)], 2))
 
 
@@ -77,7 +77,7 @@ def sample() -> list[Record]:
     ]
 
 
-KINDS = (Job, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSplit)
+KINDS = (JobRecord, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSplit)
 
 
 def rank(record: Record) -> int:
@@ -232,8 +232,8 @@ UNKNOWN: dict[str, tuple[Record, str]] = {
     "no digest": (Base("books", "h1", 1, b"", "xy", good), "digest 'xy': 40 hex digits"),
     "no manifest": (ManifestCopy("books", "h1", b"?"), "table manifests, .*damaged"),
     "no JSON": (DeadSplit("books", "h1", 1, "{"), "table dead, 'books', 'h1', 1, '{'"),
-    "another job's specification": (Job("b", SPEC.to_json()), "specification of job books"),
-    "no specification": (Job("b", "{}"), "table jobs, b: not a job specification"),
+    "another job's specification": (JobRecord("b", SPEC.to_json()), "specification of job books"),
+    "no specification": (JobRecord("b", "{}"), "table jobs, b: not a job specification"),
 }
 
 
