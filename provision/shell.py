@@ -9,7 +9,7 @@ from typing import NoReturn, TypedDict
 
 from provision.connect.factory import abilities, connect
 from provision.connect.placement import astray
-from provision.host.programs import view
+from provision.host.programs import isolation
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener, Result
@@ -50,7 +50,7 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
     connector = connect(inventory, host)
     if connector.lacks_network:
         raise UsageError(f"--host {host.name}: it is not there yet: run fab provision")
-    return [*connector.enter(), *view.for_commands(inventory, host)]
+    return [*connector.enter(), *isolation.for_commands(inventory, host)]
 
 
 def _replace(words: list[str]) -> NoReturn:

@@ -6,7 +6,7 @@ from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Scenario
 from faultline.dispatch.command_line import parse
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults.actions import end
+from faultline.faults.injection import end
 from faultline.faults.kind import LINKS
 from faultline.faults.options import FaultCall
 from faultline.faults.table import ended_by

@@ -147,7 +147,7 @@ def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:
 
 
 def _bands(hosts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the latest faults (faults/host/history.py), each once, with host and colour."""
+    """Return the latest faults (provision/agent/records/history.py), each once, with host and colour."""
     by_id = {
         fault["id"]: fault | {"host": name, "colour": colour(fault["fault"])}
         for name, host in hosts.items()

@@ -26,7 +26,7 @@ from wc.core import forks
 #: thread may have been importing it.
 FAULTS = (
     *("argparse", "http.client", "faultline.faults.table", "faultline.faults.heal"),
-    *(f"faultline.faults.host.{name}" for name in ("verbs", "probe", "ready", "restart")),
+    *(f"provision.agent.{name}" for name in ("verbs", "probe", "ready", "restart")),
     *(f"cgroups.{name}" for name in ("v1", "v2", "signals", "probe")),
 )
 #: Other commands run here too if they must change their user.

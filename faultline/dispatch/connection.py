@@ -20,7 +20,7 @@ from provision.connect.factory import connect_from_outside
 from provision.connect.files import Files
 from provision.connect.placement import astray
 from provision.connect.session import Session
-from provision.host.programs import view
+from provision.host.programs import isolation
 from provision.inventory.model import Host, Inventory
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
@@ -104,7 +104,7 @@ class Runner(fabric.Remote):  # type: ignore[misc]
         if self.using_pty:
             size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
             words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", size + words[-1]]
-        words = [*view.for_commands(self.context.inventory, self.context.connector.host), *words]
+        words = [*isolation.for_commands(self.context.inventory, self.context.connector.host), *words]
         line = f"cd {self.context.folder} && exec {shlex.join(words)}"
         self.session = Session(self.context.connector, line)
         self.context.sessions.add(self.session)

@@ -6,7 +6,7 @@ from faultline.faults import remote
 from faultline.faults.answers import Gone, Healed
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
-from faultline.faults.network.partition import ports_of
+from faultline.faults.network.iptables_rules import ports_of
 from faultline.faults.report import FaultReport, NoEffectError
 from faultline.faults.table import KINDS
 from provision.connect.hosts import Hosts

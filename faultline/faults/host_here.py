@@ -13,7 +13,8 @@ import socket
 from contextlib import ExitStack
 from pathlib import Path
 
-from faultline.faults.host import forks, own_modules
+from provision.connect import agent_fork
+from provision.agent import own_modules
 from provision.connect.contract import ENVIRONMENT, CommandTimedOut, RawResult
 from provision.connect.loopback import LoopbackConnector
 from provision.connect.netns import enter
@@ -54,7 +55,7 @@ def run(
         stack.enter_context(end)
         stack.enter_context(connector.connected(server))
         try:
-            code = forks.run(main, [file.fileno() for file in files], timeout, end.fileno())
+            code = agent_fork.run(main, [file.fileno() for file in files], timeout, end.fileno())
         except TimeoutError:
             raise CommandTimedOut(connector.host.name, command, timeout or 0) from None
         for file in files[1:]:

@@ -7,7 +7,7 @@ import math
 from contextlib import suppress
 from typing import Any, TypedDict
 
-from faultline.faults.host.history import since as faults_since
+from provision.agent.records.history import since as faults_since
 from provision.connect.contract import Connector
 
 #: Maximum seconds until a host answers.
@@ -28,7 +28,7 @@ class Exit(TypedDict):
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were in force on a host at ``since``, seconds since the epoch, or later.
 
-    {"id", "fault", "host", "target", "text", "began", "ended"}, as in faults/host/history.py; []
+    {"id", "fault", "host", "target", "text", "began", "ended"}, as in provision/agent/records/history.py; []
     for a host without a history. Raises ConnectorError.
     """
     lines = _read(connector, folder, "faults")

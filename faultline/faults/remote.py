@@ -1,6 +1,6 @@
 """Begin, list and end the faults of a host, from the controller.
 
-The target keeps the deadline itself (faults/host/deadline.py): once it has the order, the fault
+The target keeps the deadline itself (provision/agent/faults/deadline.py): once it has the order, the fault
 ends in time, even without the controller or the connection.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import asdict
 from typing import Any, NamedTuple, TypedDict
 
-from faultline.faults.host.engine import FaultRequest
+from provision.agent.faults.engine import FaultRequest
 from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host.supervisord.supervision import faults_program

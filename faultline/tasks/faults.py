@@ -87,7 +87,7 @@ class FaultCommands(Commands):
 
         Example: fab resume --host h2
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.pause import PAUSE
 
         return end(FaultCall(self._open(), self._listener, **options), PAUSE)
@@ -120,7 +120,7 @@ class FaultCommands(Commands):
 
         Example: fab restore --process node
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.slow import SLOW
 
         return end(FaultCall(self._open(), self._listener, **options), SLOW)
@@ -146,7 +146,7 @@ class FaultCommands(Commands):
 
         Example: fab start --host h2
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.kill import lasting_kill
         from faultline.faults.kinds.stop import STOP
 
@@ -182,7 +182,7 @@ class FaultCommands(Commands):
 
         Example: fab restore-worker --host h1 --worker 0
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.slow import SLOW_WORKER
 
         return end(FaultCall(self._open(), self._listener, **options), SLOW_WORKER)
@@ -221,7 +221,7 @@ class FaultCommands(Commands):
 
         Example: fab resume-worker --host h1 --worker 0
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.pause import PAUSE_WORKER
 
         return end(FaultCall(self._open(), self._listener, **options), PAUSE_WORKER)
@@ -298,7 +298,7 @@ class FaultCommands(Commands):
 
         Example: fab start-redis --host h2
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.stop import STOP_REDIS
 
         return end(FaultCall(self._open(), self._listener, host), STOP_REDIS)
@@ -382,7 +382,7 @@ class FaultCommands(Commands):
 
         Example: fab power-on --host h2
         """
-        from faultline.faults.actions import end
+        from faultline.faults.injection import end
         from faultline.faults.kinds.disk import POWER_CUT
 
         return end(FaultCall(self._open(), self._listener, host), POWER_CUT)

@@ -1,6 +1,6 @@
 """The steps that give a host its own disk, `[cluster] disk`, or take it away.
 
-faultline/faults/host/disk.py carries them out.
+provision/agent/disk.py carries them out.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def refusal(inventory: Inventory) -> str:
 
 def command(reason: str, inventory: Inventory, host: Host, verb: str, *sizes: int) -> Command:
     words = " ".join([verb, inventory.folder(host), *map(str, sizes)])
-    source = (PACKAGES / "faultline/faults/host/disk.py").read_text(encoding="utf-8")
+    source = (PACKAGES / "provision/agent/disk.py").read_text(encoding="utf-8")
     line = f"{server_commands.python(inventory)} -I - {words}"
     return Command(reason, line, stdin=source, timeout=MOVE_SECONDS)
 

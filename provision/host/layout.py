@@ -37,7 +37,7 @@ def scales(inventory: Inventory, host: Host) -> bool:
 FORMAT = 1
 
 
-#: The folders that a host's own disk holds. faultline/faults/host/disk.py has the hosts' copy.
+#: The folders that a host's own disk holds. provision/agent/disk.py has the hosts' copy.
 ON_DISK = ("redis", "sentinel", "jobs", "programs")
 
 

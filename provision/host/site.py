@@ -37,7 +37,7 @@ from provision.host.layout import (
     user_comment,
 )
 from provision.host.plan import Stage
-from provision.host.programs import steps, view
+from provision.host.programs import steps, isolation
 from provision.host.redis_users import PROGRAMS, USERS, commands
 from provision.host.secrets import Secrets
 from provision.host.supervisord import supervision
@@ -381,7 +381,7 @@ class Site:
             "down_after": sentinel.DOWN_AFTER_SECONDS,
             "servers": len(self.inventory.redis_hosts),
             "programs": [program.name for program in self.inventory.programs_of(self.host)],
-            "view": shlex.join(view.for_programs(self.inventory, self.host)),
+            "view": shlex.join(isolation.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
             "hashes": self.secrets.hashes,

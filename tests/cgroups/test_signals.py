@@ -13,7 +13,7 @@ import psutil
 import pytest
 
 from cgroups.signals import Signals
-from faultline.faults.host import processes
+from cgroups import processes
 from tests.cgroups.test_groups import limited_to
 from tests.netns import poll, unique_name
 

@@ -17,8 +17,8 @@ from selenium.webdriver.common.by import By
 
 import faultline
 from faultline.chaos import scenario
-from faultline.faults.host import filler
-from faultline.faults.host.disk import Disk
+from provision.agent.faults import full_disk
+from provision.agent.disk import Disk
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
 from tests.machine import require_disks
@@ -181,9 +181,9 @@ def test_the_last_block_is_filled_too(tmp_path: Path) -> None:
             path = disk.point / f"jobs/{chance.randrange(12)}"
             path.unlink(missing_ok=True)
             write(path, bytes(chance.choice([1, 5000, 20_000])))
-            filler.fill(disk)
+            full_disk.fill(disk)
             assert os.statvfs(disk.point).f_bavail == 0
-            filler.remove(disk)
+            full_disk.remove(disk)
     finally:
         disk.remove()
 

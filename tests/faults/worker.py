@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cgroups.detect import hierarchy
-from faultline.faults.host import processes
+from cgroups import processes
 from tests.netns import TestCluster
 
 

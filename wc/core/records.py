@@ -94,7 +94,7 @@ class HostState(TypedDict):
 
 
 class Snapshot(TypedDict):
-    """All that `status` and the dashboard show of a host (faultline/host_snapshot.py).
+    """All that `status` and the dashboard show of a host (provision/agent/snapshot.py).
 
     ``starts``: lines of supervisord's log about restarts. ``not_ready``: {program: reason}.
     ``reaches``: the result of each probe. ``work``: the workers' logs. ``row``: the driver's latest

@@ -10,7 +10,7 @@ import json
 import shlex
 from random import Random
 
-from faultline.faults.actions import begin, end
+from faultline.faults.injection import begin, end
 from faultline.faults.answers import Begun, Ended
 from faultline.faults.kind import FaultCommands, Kind, Strike, aside
 from faultline.faults.options import FaultCall

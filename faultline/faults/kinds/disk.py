@@ -10,9 +10,9 @@ from random import Random
 from typing import cast
 
 from faultline.faults import remote
-from faultline.faults.actions import LastingInjection, end
+from faultline.faults.injection import LastingInjection, end
 from faultline.faults.answers import Begun, Ended, Hit, PowerCut
-from faultline.faults.host.engine import FaultRequest
+from provision.agent.faults.engine import FaultRequest
 from faultline.faults.kind import HOST, FaultCommands, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target

@@ -10,7 +10,7 @@ import json
 from dataclasses import replace
 from typing import cast
 
-from faultline.faults.actions import LastingInjection, begin, end, inject_once
+from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import FaultCall

@@ -9,13 +9,13 @@ from itertools import product
 from random import Random
 
 from faultline.faults import remote
-from faultline.faults.actions import entry
+from faultline.faults.injection import entry
 from faultline.faults.answers import Partitioned
-from faultline.faults.host.engine import FaultRequest
+from provision.agent.faults.engine import FaultRequest
 from faultline.faults.kind import LINKS, Kind, aside
 from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
-from faultline.faults.network.partition import PartitionSpec, affected_hosts, commands
+from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, commands
 from faultline.faults.network.topology import connected, pairs
 from faultline.faults.options import FaultCall
 from faultline.faults.report import FaultReport, NoEffectError

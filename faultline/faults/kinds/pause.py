@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from faultline.faults.actions import begin
+from faultline.faults.injection import begin
 from faultline.faults.answers import Begun
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import FaultCall

@@ -9,7 +9,7 @@ import json
 import time
 from typing import Any
 
-from faultline.faults.actions import LastingInjection
+from faultline.faults.injection import LastingInjection
 from faultline.faults.answers import Begun, Measured
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import FaultCall

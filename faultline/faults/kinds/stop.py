@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
-from faultline.faults.actions import LastingInjection
+from faultline.faults.injection import LastingInjection
 from faultline.faults.answers import Begun
-from faultline.faults.host.family import STOP_SECONDS
+from provision.agent.programs.process_tree import STOP_SECONDS
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from faultline.faults import remote
-from faultline.faults.actions import Injection
+from faultline.faults.injection import Injection
 from faultline.faults.answers import Hit, Wiped
 from faultline.faults.kind import FaultCommands, Kind
 from faultline.faults.options import FaultCall

@@ -10,7 +10,7 @@ from itertools import product
 
 from faultline.faults.answers import Partitioned
 from faultline.faults.network import reachability
-from faultline.faults.network.partition import PartitionSpec
+from faultline.faults.network.iptables_rules import PartitionSpec
 from faultline.faults.remote import ANSWER_SECONDS
 from faultline.faults.report import FaultReport, NoEffectError
 from provision.connect.hosts import Hosts, divided

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from faultline.faults.network import stalls, topology
-from faultline.faults.network.partition import PartitionSpec
+from faultline.faults.network.iptables_rules import PartitionSpec
 from faultline.faults.network.topology import Cuts
 from faultline.faults.options import seed_of
 from provision.inventory import units

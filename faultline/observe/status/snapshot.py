@@ -1,4 +1,4 @@
-"""Ask a host for its snapshot (faultline/host_snapshot.py): once, or again and again."""
+"""Ask a host for its snapshot (provision/agent/snapshot.py): once, or again and again."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def _command(inventory: Inventory, host: Host, job: str, every: float) -> str:
         "checks": [] if every else own_checks(inventory, host),
         "every": every,
     }
-    source = (PACKAGES / "faultline/host_snapshot.py").read_text()
+    source = (PACKAGES / "provision/agent/snapshot.py").read_text()
     words = [f"{folder}/env/bin/python", "-I", "-c", source, json.dumps(request)]
     return f"FAULTLINE_FORMAT={FORMAT} {shlex.join(words)}"
 

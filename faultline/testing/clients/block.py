@@ -26,7 +26,7 @@ from faultline.tasks.command import Error
 from faultline.testing.clients.handle import ENDED, POLL_SECONDS, Client
 from faultline.testing.clients.process import AT_LOOP, LEFT_LOOP, ONE_ROUND, Host, Shared
 from provision.connect.factory import connect_from_outside
-from provision.host.programs import view
+from provision.host.programs import isolation
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
 
@@ -119,7 +119,7 @@ def _enter(inventory: Inventory, name: str) -> list[str]:
     host = inventory.host(name)
     try:
         with connect_from_outside(inventory, host) as connector:
-            return [*connector.enter(), *view.for_commands(inventory, host)]
+            return [*connector.enter(), *isolation.for_commands(inventory, host)]
     except CommandError as error:
         raise Error(str(error)) from None
 

@@ -1,4 +1,4 @@
-"""Wait until the user's own programs are ready on their hosts (faultline/faults/host/ready.py).
+"""Wait until the user's own programs are ready on their hosts (provision/agent/programs/ready.py).
 
 A program that ends again and again may be broken, or may wait for a peer. So all hosts are watched
 together, and the wait ends early only when no other program is likely to help it.
@@ -174,7 +174,7 @@ def _is_final(reason: str) -> bool:
 
 
 def _exits(connector: Connector, folder: str) -> dict[str, float]:
-    """Return the time of each program's latest exit (faultline/faults/host/reaper.py)."""
+    """Return the time of each program's latest exit (provision/agent/programs/reaper.py)."""
     lines = connector.run(f"tail -n 100 {folder}/run/exits.history", check=False).stdout
     found = re.findall(r'"process": "([^"]+)", "at": ([\d.]+),', lines)
     return {name: float(at) for name, at in found}

@@ -1,7 +1,7 @@
 """The user's own programs on a host: their folders, and the scripts that start and check them.
 
 Each has a folder in which it starts and may write. Its files lie there too, unpacked by the
-program's own user (faultline/faults/host/prepare.py): root follows no path through that folder.
+program's own user (provision/agent/programs/prepare.py): root follows no path through that folder.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from provision.host.layout import (
     start_files,
     state_folder,
 )
-from provision.host.programs import shipped, view
+from provision.host.programs import shipped, isolation
 from provision.host.programs.readiness import NOT_FOUND
 from provision.inventory.command_lines import fill, split
 from provision.inventory.model import Host, Inventory
@@ -95,7 +95,7 @@ class _Scripts:
 
     def check(self) -> bytes:
         """Root runs it, and it runs the check as the program's user, with the program's view."""
-        seen = shlex.join(view.for_programs(self._inventory, self._host))
+        seen = shlex.join(isolation.for_programs(self._inventory, self._host))
         script = shlex.quote(self._run(self.words["ready"]))
         return self._file(f"exec {seen} {run_as(self._inventory.worker_user)}sh -c {script}")
 

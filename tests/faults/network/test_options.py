@@ -10,7 +10,7 @@ import pytest
 
 from faultline.faults.network import topology
 from faultline.faults.network.options import PartitionOptions, parse_partition
-from faultline.faults.network.partition import affected_hosts
+from faultline.faults.network.iptables_rules import affected_hosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from tests.netns import write_inventory

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.faults.host import processes
+from cgroups import processes
 from tests.wc.support.cluster import Cluster, Node, eventually
 from wc.backends.api import Extent
 from wc.backends.redis import keys, sum_offer

@@ -27,7 +27,7 @@ from typing import Any
 
 import redis
 
-from faultline.faults.host import processes
+from cgroups import processes
 from provision.host import redis_users
 from tests import forked
 from wc.backends.redis import functions

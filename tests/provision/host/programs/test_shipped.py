@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.faults.host import prepare
+from provision.agent.programs import prepare
 from provision.host.actions import PreconditionError
 from provision.host.programs.shipped import archive
 from provision.inventory.command_lines import split

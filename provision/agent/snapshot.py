@@ -41,7 +41,7 @@ STARTS = 100_000
 
 
 class Request(NamedTuple):
-    """``targets``: each ADDRESS:PORT to probe. ``checks``: those of faults/host/ready.py.
+    """``targets``: each ADDRESS:PORT to probe. ``checks``: those of provision/agent/programs/ready.py.
     ``every``: seconds between two snapshots, or 0 for a single one."""
 
     folder: str

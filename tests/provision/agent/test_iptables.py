@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.faults.network.rules import Rule, put, remove
+from provision.agent.faults.iptables import Rule, put, remove
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
 

@@ -8,7 +8,7 @@ from errno import ECONNREFUSED
 
 import pytest
 
-from faultline.faults.host.probe import probe
+from provision.agent.probe import probe
 
 
 @pytest.mark.parametrize("seconds", [5.0, 0.0], ids=["in time", "its time is over at once"])

@@ -13,15 +13,17 @@ from typing import Any
 
 import pytest
 
-from faultline.faults.host import engine, history, processes
-from faultline.faults.host.records import Records
+from provision.agent.faults import engine
+from provision.agent.records import history
+from cgroups import processes
+from provision.agent.records.records import Records
 from tests.netns import poll
 
 PROGRAM = [
     sys.executable,
     "-S",
     "-m",
-    "faultline.faults.host",
+    "provision.agent",
 ]  # it needs the standard library alone
 CHECKOUT = Path(__file__).parents[2]
 #: What a loaded machine may add to a deadline, seconds.
@@ -335,7 +337,7 @@ def test_a_waiting_lock_is_not_waited_for_for_ever(
     data: Data, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Given a holder that hangs. Expect healing to go ahead after a while."""
-    monkeypatch.setattr("faultline.faults.host.records.LOCK_SECONDS", 0.3)
+    monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.3)
     data.begin()
     with data.records.lock():
         assert engine.heal(data.records, lambda _: True)["healed"] == ["x-t-1"]

@@ -1,6 +1,6 @@
 """The words before a command that give it a host's own name, user and shared memory.
 
-faultline/faults/host/view.py carries them out.
+provision/agent/programs/isolation.py carries them out.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def for_commands(inventory: Inventory, host: Host) -> list[str]:
     """
     if not abilities(inventory).has_namespace:
         return []
-    file = os.fspath(PACKAGES / "faultline/faults/host/view.py")
+    file = os.fspath(PACKAGES / "provision/agent/programs/isolation.py")
     return [sys.executable, "-IS", file, *_settings(inventory, host), "--"]
 
 

@@ -8,7 +8,7 @@ from typing import Self, TypeVar
 
 from faultline.faults import remote
 from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
-from faultline.faults.host.engine import FaultRequest
+from provision.agent.faults.engine import FaultRequest
 from faultline.faults.kind import ANY, HOST, FaultCommands, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.report import A, FaultReport

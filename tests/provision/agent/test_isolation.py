@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 import faultline
-from faultline.faults.host import view
+from provision.agent.programs import isolation
 from tests.machine import require_root, skip
 from tests.netns import TestCluster, netns_cluster, poll, ssh_cluster
 
@@ -67,8 +67,8 @@ def shared_memory() -> set[tuple[str, int]]:
 @pytest.mark.needs("postgresql")
 @pytest.mark.parametrize("kind", KINDS)
 def test_postgresql_runs_twice_and_leaves_no_shared_memory(tmp_path: Path, kind: str) -> None:
-    if not Path(view.SOCKETS).is_dir():
-        skip(f"needs PostgreSQL, with {view.SOCKETS}")
+    if not Path(isolation.SOCKETS).is_dir():
+        skip(f"needs PostgreSQL, with {isolation.SOCKETS}")
     (tmp_path / "pg.sh").write_text(POSTGRES)
     programs = [{"name": "pg", "command": "sh pg.sh {address}", "ready": "run:pg_isready"}]
     earlier = shared_memory()
@@ -84,7 +84,7 @@ def run(before: list[str], settings: list[str], command: str) -> subprocess.Comp
     """Run a command with the module as standard input: another user may not read the checkout."""
     return subprocess.run(
         [*before, "/usr/bin/python3", "-IS", "-", *settings, "--", "sh", "-c", command],
-        input=Path(view.__file__).read_text(),
+        input=Path(isolation.__file__).read_text(),
         cwd="/",
         capture_output=True,
         text=True,

@@ -16,7 +16,7 @@ from itertools import pairwise
 
 from faultline.faults.kind import FaultCommands
 from faultline.faults.network import stalls
-from faultline.faults.network.rules import Queue, Rule, end_delay, put, refuse_second_delay, remove
+from provision.agent.faults.iptables import Queue, Rule, end_delay, put, refuse_second_delay, remove
 from faultline.faults.network.topology import Cuts
 from provision.connect.factory import abilities
 from provision.connect.ssh_config import target

@@ -4,7 +4,7 @@
 
 Such a process has the folder's supervisord in its environment. Or it works inside the folder, and
 names the folder on its command line or runs as one of the users without a terminal: a person's
-shell does none of this. Or it descends from the reaper of a program (faults/host/reaper.py).
+shell does none of this. Or it descends from the reaper of a program (provision/agent/programs/reaper.py).
 supervisord gets SIGTERM first and ends its programs; the rest get SIGTERM, then SIGKILL. Redis has
 minutes to save its data. With --now all get SIGKILL at once. Standard library only. Exit codes: 0
 no process is left, 1 a process does not die.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shlex
 from dataclasses import dataclass
 
-from faultline.faults.host.delay import LIMIT
+from provision.agent.faults.nfqueue import LIMIT
 
 
 @dataclass(frozen=True)

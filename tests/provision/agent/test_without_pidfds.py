@@ -10,7 +10,8 @@ import subprocess
 import pytest
 
 from cgroups import members
-from faultline.faults.host import forks, processes
+from provision.connect import agent_fork
+from cgroups import processes
 from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Host
 from tests.netns import poll
@@ -46,4 +47,4 @@ def test_a_fork_is_waited_for() -> None:
     def fail() -> None:
         raise SystemExit(3)
 
-    assert forks.run(fail, (), 60) == 3
+    assert agent_fork.run(fail, (), 60) == 3
