@@ -18,6 +18,7 @@ import pytest
 from faultline.grader.grading import Data
 from faultline.grader.judge import judge
 from faultline.grader.sandbox.task import Outcome, Task
+from faultline.grader.surroundings import prepare
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll
 
@@ -107,6 +108,7 @@ def test_it_is_held(folder: Path) -> None:
         seed=1,
         keep_client=True,
     )
+    prepare()  # the first call downloads packages, which is impossible without a network
     command = ["unshare", "--net", "sh", "-c", NETWORK, "sh", sys.executable, "-c", GRADER]
     # Given a process on this machine that a user of that number may end, and that is not counted
     # among the user's own; if such a submission is graded
