@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import itertools
 import threading
 from types import SimpleNamespace
@@ -47,3 +48,14 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
         "planning: 2,000 files so far",
         "planning: the list is on its way",
     ]
+
+
+def test_a_disabled_garbage_collector_stays_disabled() -> None:
+    cluster = SimpleNamespace(first=lambda *_: {"host": "h1", "files": []})
+    cluster.inventory = SimpleNamespace(origins=("h1",))
+    gc.disable()
+    try:
+        plan_files.plan(cluster, "/*", "letters", True)
+        assert not gc.isenabled()
+    finally:
+        gc.enable()

@@ -11,7 +11,7 @@ from typing import Any
 
 from faultline.jobs.planning.deal_files import Row
 from faultline.jobs.planning.input_patterns import fits_argument
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.core.files.links import without_secrets
@@ -24,7 +24,7 @@ FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
 
 
 def plan(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     pattern: str,
     tokenizer: str,
     shared: bool,
@@ -52,6 +52,7 @@ def plan(
     def ask(host: Host) -> Any:
         return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
 
+    was_enabled = gc.isenabled()
     gc.disable()  # for a million files it takes longer than reading them, and frees nothing
     try:
         with _reporting(cluster, origins, report):
@@ -61,12 +62,13 @@ def plan(
             answered = results_or_raise(cluster.on_all(ask, origins))
             return {name: answer["files"] for name, answer in answered.items()}
     finally:
-        gc.enable()
+        if was_enabled:
+            gc.enable()
 
 
 @contextmanager
 def _reporting(
-    cluster: WordCountHosts, hosts: Iterable[Host], report: Callable[[str], None]
+    cluster: JobHosts, hosts: Iterable[Host], report: Callable[[str], None]
 ) -> Iterator[None]:
     stop = threading.Event()
 
