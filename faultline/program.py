@@ -154,11 +154,12 @@ class Program(main.Fab):  # type: ignore[misc]
         for paragraph in inspect.cleandoc(with_program_name(command.doc)).split("\n\n"):
             print(paragraph if paragraph.startswith("Example") else _filled(paragraph), end="\n\n")
         rows = []
-        for usage, text in self.parser.contexts[name].help_tuples():
-            option, has_value, _ = usage.partition("=")
-            rows.append(
-                (f"{option}={kinds[option] or option[2:].upper()}" if has_value else usage, text)
-            )
+        for usage, text in (context := self.parser.contexts[name]).help_tuples():
+            option = usage.partition("=")[0]
+            if option in kinds and context.flags[option].takes_value:
+                rows.append((f"{option}={kinds[option] or option[2:].upper()}", text))
+            else:
+                rows.append((usage, text))
         print("Options:")
         self.print_columns(rows)
 
