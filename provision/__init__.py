@@ -1,1 +1,1 @@
-"""From the inventory to running hosts: inventory, build, connect, host."""
+"""Turn an inventory into running hosts. Runs on the controller, except for agent/."""

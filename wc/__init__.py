@@ -1,1 +1,1 @@
-"""The distributed application: it knows Redis, never hosts."""
+"""The distributed word count. It runs on the hosts, and knows Redis but nothing of provisioning."""

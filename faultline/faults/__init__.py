@@ -1,7 +1,5 @@
-"""Faults: targets are broken on purpose and for a limited time.
+"""Choose the targets of faults, and send the faults to their hosts. Runs on the controller.
 
-Each fault has a file in `kinds`, and `table` lists them all. One program on the target
-(`faults.host`) begins a fault: it first writes a record with the healing command, then starts a
-timer that will run it, and only then breaks something. So the target heals by itself, whatever
-happens to the controller.
+Each fault command has a file in kinds/, and table.py lists them all. The host's agent
+(provision/agent/faults/) injects the fault and heals it at the deadline, whatever happens here.
 """

@@ -1,0 +1,1 @@
+"""`fab grade`: grade students' solutions. Runs on the controller, except for sandbox/."""

@@ -1,4 +1,4 @@
-"""Histories of operations, and judges that find what no correct system would have answered.
+"""Record histories of operations, and check them for answers that no correct system would give.
 
-Nothing here knows a cluster: `faultline.History` records the clients of any program.
+Nothing here knows a cluster, so it runs anywhere: on the controller, or in a client on a host.
 """

@@ -1,1 +1,1 @@
-"""The folders in which jobs are recorded, second by second, with a timeline."""
+"""The folders in which runs are recorded, with their events and samples. Runs on the controller."""

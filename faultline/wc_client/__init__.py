@@ -1,0 +1,1 @@
+"""Run the word count's commands on hosts, and read their answers. Runs on the controller."""

@@ -1,0 +1,1 @@
+"""Reach hosts by SSH, in namespaces or as plain processes. Runs on the controller."""

@@ -1,0 +1,1 @@
+"""`fab destroy`: remove what provisioning created. Runs on the controller."""

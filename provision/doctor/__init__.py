@@ -1,0 +1,1 @@
+"""`fab doctor`: check this machine and the hosts. Runs on the controller."""

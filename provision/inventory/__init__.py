@@ -1,0 +1,1 @@
+"""Read and check inventory.toml. Runs on the controller."""

@@ -1,0 +1,1 @@
+"""What all commands share: results, exit codes and printing. Runs on the controller."""

@@ -1,0 +1,1 @@
+"""Count words and sum their counts, in C or in Python. Runs on hosts."""

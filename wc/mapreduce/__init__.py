@@ -1,1 +1,1 @@
-"""MapReduce: the programmer writes map and reduce (wc/mapreduce/app.py); this package runs them."""
+"""Run the user's map and reduce functions (app.py). Runs on hosts, or in another engine."""

@@ -1,0 +1,1 @@
+"""Decide where words, records and splits begin and end. Runs on hosts."""

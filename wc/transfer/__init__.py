@@ -1,0 +1,1 @@
+"""Export a replica to a state file, and merge such files. Runs on hosts."""

@@ -1,0 +1,1 @@
+"""Recount a job's inputs without the workers' code, and compare the results. Runs on hosts."""

@@ -1,0 +1,1 @@
+"""The experiments of each lab of the course. Runs on the controller."""

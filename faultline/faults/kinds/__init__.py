@@ -1,1 +1,1 @@
-"""A file for each fault: its kinds, its commands on a target, and its operation."""
+"""One file for each fault command, with its `Kind` and its operation. Runs on the controller."""

@@ -1,0 +1,1 @@
+"""Plan a partition's iptables rules, and measure their effect. Runs on the controller."""

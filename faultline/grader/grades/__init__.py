@@ -1,1 +1,1 @@
-"""Grades of a course: runs, their records, and the files that are written from these."""
+"""A course's grades: runs, their records, and the files made from them. Runs on the controller."""

@@ -1,1 +1,1 @@
-"""Submissions, in the shapes in which courses and learning platforms hand them over."""
+"""Find and unpack submissions, in the forms that courses deliver. Runs on the controller."""

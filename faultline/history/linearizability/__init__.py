@@ -1,0 +1,1 @@
+"""Check whether the history of a register is linearizable. Runs on the controller."""

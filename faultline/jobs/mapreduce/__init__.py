@@ -1,0 +1,1 @@
+"""Run and verify map-reduce jobs on the cluster's workers. Runs on the controller."""

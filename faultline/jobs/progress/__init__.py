@@ -1,0 +1,1 @@
+"""Follow a job to its end, report its results, and record its run. Runs on the controller."""

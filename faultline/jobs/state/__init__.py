@@ -1,0 +1,1 @@
+"""Find jobs by name, and work out their state from all hosts' answers. Runs on the controller."""

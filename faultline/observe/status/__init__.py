@@ -1,0 +1,1 @@
+"""Combine the hosts' snapshots into the cluster's status. Runs on the controller."""

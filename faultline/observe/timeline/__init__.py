@@ -1,1 +1,1 @@
-"""Draw a run's timeline from its folder alone: as a picture, and as an interactive page."""
+"""Draw a recorded run as a picture and as an interactive page. Runs on the controller."""

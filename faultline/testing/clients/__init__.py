@@ -1,4 +1,4 @@
-"""`cluster.clients(function)`: a process in each host runs the function for the length of a block.
+"""`cluster.clients(function)`. process.py runs on the hosts, and the rest on the controller.
 
-A process of its own has only its host's network, whatever threads, pools and C libraries do in it.
+Each client is a process, so even its thread pools and C libraries see only its host's network.
 """

@@ -1,0 +1,1 @@
+"""Gather the facts about a host. Runs on the controller."""

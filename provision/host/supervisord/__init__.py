@@ -1,0 +1,1 @@
+"""Start and update supervisord, which supervisor/ configures. Runs on the controller."""

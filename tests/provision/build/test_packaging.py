@@ -24,7 +24,7 @@ IMPORT_ALL = """
 import importlib, pkgutil, sys
 for package in map(importlib.import_module, sys.argv[1:]):
     for module in pkgutil.walk_packages(package.__path__, package.__name__ + "."):
-        if not module.name.endswith(("__main__", "host_snapshot")):  # hosts run that
+        if not module.name.endswith("__main__"):
             importlib.import_module(module.name)
 """
 
@@ -72,7 +72,7 @@ def test_what_is_in_the_wheel(wheel: Path) -> None:
     for folder in FOLDERS:
         for pattern in ("*.py", "*.lua", "*.pyi", "*.[ch]"):
             expected |= {str(p.relative_to(PACKAGES)) for p in (PACKAGES / folder).rglob(pattern)}
-    expected |= {f"{DATA}/supervisor/{p.name}" for p in (PACKAGES / "supervisor").iterdir()}
+    expected |= {f"{DATA}/supervisor/{p.name}" for p in (PACKAGES / "supervisor").glob("*.j2")}
     assert expected <= names, sorted(expected - names)
     tops = {name.partition("/")[0] for name in names if ".dist-info" not in name}
     assert tops == {*FOLDERS, DATA.partition("/")[0]}

@@ -1,0 +1,1 @@
+"""The backend of replication = "raft", which uses the RedisRaft module. Runs on hosts."""

@@ -1,0 +1,1 @@
+"""Paths, links and durable files. Runs on hosts and on the controller."""

@@ -1,0 +1,1 @@
+"""Pace, batch and overlap work. Runs on hosts."""

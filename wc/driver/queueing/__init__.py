@@ -1,0 +1,1 @@
+"""Put splits into the queue, including those of hosts that are unreachable. Runs on hosts."""

@@ -1,0 +1,1 @@
+"""Manifests, the durable lists of a job's splits. Runs on hosts."""
