@@ -13,9 +13,8 @@ import signal
 import time
 from dataclasses import dataclass
 
-import psutil
-
 from cgroups.hierarchy import Hierarchy
+from cgroups.processes import cpu_ns
 
 SETTLE_SECONDS = 0.2  # before measuring: in its first periods a new process gets another share
 SPINNER_LIFE_SECONDS = 5.0  # after the measurement a spinner ends itself, even if we are killed
@@ -71,14 +70,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
 
 def _cpu_seconds(pids: list[int]) -> dict[int, float]:
     """Return the CPU seconds used so far, by process id, without processes that have ended."""
-    seconds = {}
-    for pid in pids:
-        try:
-            times = psutil.Process(pid).cpu_times()
-        except psutil.NoSuchProcess:
-            continue
-        seconds[pid] = times.user + times.system
-    return seconds
+    return {pid: used / 1e9 for pid in pids if (used := cpu_ns(pid))}
 
 
 def _spinner(tree: Hierarchy, group: str, seconds: float) -> int:

@@ -1,88 +1,133 @@
-"""Signals that never reach the wrong process.
+"""Read processes from /proc, and send signals that never reach the wrong one.
 
-Process ids are reused, so a process is identified by its id and its start time; and a pidfd makes
-sure that it is the same process when the signal is sent. Where Python or the kernel has no pidfds,
-the signal follows that check at once.
+Process IDs are reused, so a process is identified by its ID together with its start time.
 """
-
-from __future__ import annotations
 
 import os
 import signal
 import time
-from pathlib import Path
+from contextlib import suppress
+from typing import NamedTuple
 
-EFFECT_SECONDS = 30.0  # time limit for the effect of a signal
-POLL_SECONDS = 0.005
+TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
+#: The states of a process that has exited.
 GONE = "ZX"
 
 
-def state(pid: int) -> tuple[str, int]:
-    """Return the kernel's letter for a process' state, and its start in clock ticks since boot.
+class Process(NamedTuple):
+    """A process at one moment.
 
-    ("X", 0) when there is no such process.
+    `start` is in clock ticks since boot, and `state` is the kernel's letter. `waited_ns` is the CPU
+    time of its children that have exited. The defaults describe a process that does not exist.
     """
+
+    pid: int
+    start: int = 0
+    parent: int = 0
+    name: str = ""
+    state: str = "X"
+    threads: int = 0
+    has_terminal: bool = False
+    waited_ns: int = 0
+
+    @property
+    def is_alive(self) -> bool:
+        # A process whose first thread has exited looks like a zombie while its other threads run.
+        return self.state not in GONE or self.threads > 1
+
+    def send(self, number: signal.Signals) -> None:
+        """Signal this process. Do nothing if it has exited, even if its ID has been reused."""
+        try:
+            handle = os.pidfd_open(self.pid)
+        except (AttributeError, OSError):  # Python or the kernel lacks pidfds, or it has exited
+            handle = None
+        try:
+            if find(self.pid, self.start).is_alive:
+                with suppress(ProcessLookupError, PermissionError):  # or it is another user by now
+                    if handle is None:
+                        os.kill(self.pid, number)
+                    else:
+                        signal.pidfd_send_signal(handle, number)
+        finally:
+            if handle is not None:
+                os.close(handle)
+
+
+def look(pid: int) -> Process:
+    """Return the current state of a process."""
+    process = _parse(pid, read(pid, "stat"))
+    if process.state == "Z" and process.threads > 1:
+        return process._replace(state=[process.state, *thread_states(pid)][-1])
+    return process
+
+
+def find(pid: int, start: int) -> Process:
+    """Return the process with this ID and start time. It is not alive if the ID has been reused."""
+    process = look(pid)
+    return process if process.start == start else Process(pid)
+
+
+def all_processes() -> list[Process]:
+    """Return all processes of this machine, oldest first."""
+    seen: dict[str, Process] = {}
+    # List again until nothing is new, because a process may fork and exit before we look at it.
+    while new := set(filter(str.isdigit, os.listdir("/proc"))) - seen.keys():
+        seen |= {name: look(int(name)) for name in sorted(new, key=int)}
+    return sorted(seen.values(), key=lambda process: (process.start, process.pid))
+
+
+def children(pid: int) -> list[Process]:
+    listed = b" ".join(read(pid, f"task/{thread}/children") for thread in _threads(pid))
+    return [child for child in map(look, map(int, listed.split())) if child.parent == pid]
+
+
+def thread_states(pid: int) -> list[str]:
+    return [_parse(pid, read(pid, f"task/{thread}/stat")).state for thread in _threads(pid)]
+
+
+def command_line(pid: int) -> list[str]:
+    return os.fsdecode(read(pid, "cmdline")).split("\0")
+
+
+def has_signal(pid: int, mask: str, number: signal.Signals) -> bool:
+    """Return True if a signal is in the process's `mask`: ShdPnd (pending) or SigCgt (caught)."""
+    words = read(pid, "status").partition(f"\n{mask}:".encode())[2].split(maxsplit=1)
+    return bool(words and int(words[0], 16) >> number - 1 & 1)
+
+
+def cpu_ns(pid: int) -> int:
+    """Return the CPU time that a process has used, or 0 if it has exited."""
     try:
-        stat = Path(f"/proc/{pid}/stat").read_text(errors="replace")
+        return time.clock_gettime_ns(~pid << 3 | 2)  # the clock ID of clock_getcpuclockid(3)
     except OSError:
-        return "X", 0
-    # The second field is the program's name in parentheses, which may contain anything.
-    letter, *rest = stat.rpartition(")")[2].split()
-    return letter, int(rest[18])
+        return 0
 
 
-def alive(pid: int, start: int) -> bool:
-    letter, started = state(pid)
-    return letter not in GONE and started == start
+def read(pid: int, name: str) -> bytes:
+    """Return the content of /proc/PID/NAME, or b"" if the process has exited or is hidden."""
+    with suppress(OSError), open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
+        return file.readall()
+    return b""
 
 
-def post(number: signal.Signals, pid: int, start: int) -> bool:
-    """Signal exactly that process; False when it is gone, or its id is another's now."""
-    try:
-        handle = os.pidfd_open(pid)
-    except (AttributeError, OSError):  # also if the process is gone
-        handle = None
-    try:
-        if state(pid)[1] != start:
-            return False
-        if handle is None:
-            os.kill(pid, number)
-        else:
-            signal.pidfd_send_signal(handle, number)
-    except ProcessLookupError:
-        return False
-    finally:
-        if handle is not None:
-            os.close(handle)
-    return True
+def _threads(pid: int) -> list[str]:
+    with suppress(OSError):
+        return os.listdir(f"/proc/{pid}/task")
+    return []
 
 
-def send(number: signal.Signals, pid: int, start: int) -> bool:
-    """Send a signal; for STOP and KILL, wait until the process has stopped, or is gone.
-
-    STOP is sent until one stays pending, so that the loop that slows workers by signals
-    (cgroups/slowing.py) does not continue the process. Raises TimeoutError.
-    """
-    if not (alive(pid, start) and post(number, pid, start)):
-        return False
-    deadline, is_pending = time.monotonic() + EFFECT_SECONDS, False
-    while number in (signal.SIGSTOP, signal.SIGKILL) and alive(pid, start):
-        if number == signal.SIGSTOP:
-            # Twice in a row: that loop may have been about to continue it.
-            letter, was_pending = state(pid)[0], is_pending
-            is_pending = letter == "t" or (letter == "T" and has_stop_pending(pid))  # t: a debugger
-            if was_pending and is_pending:
-                break
-            post(number, pid, start)
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{number.name} had no effect on process {pid}")
-        time.sleep(POLL_SECONDS)
-    return True
-
-
-def has_stop_pending(pid: int) -> bool:
-    try:
-        status = Path(f"/proc/{pid}/status").read_bytes()
-    except OSError:
-        return False
-    return bool(int(status.partition(b"\nShdPnd:")[2].split()[0], 16) >> signal.SIGSTOP - 1 & 1)
+def _parse(pid: int, stat: bytes) -> Process:
+    # The second field is the program's name in parentheses, and may contain anything.
+    head, _, tail = stat.decode(errors="replace").rpartition(")")
+    if not (fields := tail.split()):
+        return Process(pid)
+    return Process(
+        pid,
+        start=int(fields[19]),
+        parent=int(fields[1]),
+        name=head.partition(" (")[2],
+        state=fields[0],
+        threads=int(fields[17]),
+        has_terminal=fields[4] != "0",
+        waited_ns=(int(fields[13]) + int(fields[14])) * TICK_NS,
+    )

@@ -7,7 +7,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from cgroups import members, slowing
+from cgroups import members, processes, slowing
 from cgroups.hierarchy import GroupError, Hierarchy
 
 
@@ -43,16 +43,16 @@ class Signals(Hierarchy):
         path = self.create(group)
         members.members(path)  # removes the files of processes that have ended
         slowing.start(path)  # its loop may have been killed
-        process = members.look(pid)
+        process = processes.look(pid)
         if not process.start:
             raise GroupError(f"{path}: cannot take {pid}: {os.strerror(errno.ESRCH)}")
-        (path / process.name).touch()
+        (path / members.file_name(process)).touch()
 
     def throttled(self, group: str) -> int:
         return slowing.throttled(self.path(group))
 
     def _pids(self, path: Path) -> list[int]:
-        return [process.pid for process in members.members(path) if process.state not in "ZX"]
+        return [process.pid for process in members.members(path) if process.is_alive]
 
     def _rmdir(self, path: Path) -> None:
         if self._pids(path):

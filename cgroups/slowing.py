@@ -15,7 +15,8 @@ import time
 from fcntl import LOCK_EX, LOCK_NB, flock
 from pathlib import Path
 
-from cgroups.members import Process, cpu_ns, members, read, resume, send
+from cgroups.members import cpu_ns, file_name, members, resume
+from cgroups.processes import Process
 
 LIMIT = "limit"  # the file with percent of one core
 THROTTLED = "throttled"  # a file without content: its size is the number of periods
@@ -26,8 +27,10 @@ MOST_PERIODS = 30  # that a group stands still at a stretch, however much it use
 
 def limit(group: Path) -> float | None:
     """Return percent of one core; None without a limit, or without the group."""
-    text = read(f"{group}/{LIMIT}")
-    return float(text) if text else None
+    try:
+        return float((group / LIMIT).read_bytes())
+    except FileNotFoundError:
+        return None
 
 
 def set_limit(group: Path, percent: float) -> None:
@@ -103,7 +106,7 @@ def _guard(group: Path) -> None:
 def _slow(group: Path, guard: int) -> bool:
     """Limit the group. Return False when it has no limit any more, True when the guard is dead."""
     # Another loop may have stopped them before it was killed.
-    standing = {process.name: process for process in members(group)}
+    standing = {file_name(process): process for process in members(group)}
     try:
         _periods(group, guard, standing)
     finally:
@@ -122,9 +125,9 @@ def _periods(group: Path, guard: int, standing: dict[str, Process]) -> None:
         used += cpu_ns([one for one in processes if not known & {one.pid, one.parent}])
         used = min(used, cpu_ns(processes))  # a process may have left with its time
         for process in processes:
-            if process.name in standing and process.state not in "TtZ":
+            if file_name(process) in standing and process.state not in "TtZ":
                 # Somebody continued it, or SIGSTOP has had no effect yet: it must not get a second.
-                resume(standing.pop(process.name))
+                resume(standing.pop(file_name(process)))
         share, end, was_stopped = percent / 100, time.monotonic_ns() + PERIOD_NS, False
         while (now := time.monotonic_ns()) < end:
             # The time of a child that has just ended is missing until the next period.
@@ -144,6 +147,6 @@ def _periods(group: Path, guard: int, standing: dict[str, Process]) -> None:
 
 def _stop(processes: list[Process], standing: dict[str, Process]) -> None:
     for process in processes:
-        if process.name not in standing:
-            send(signal.SIGSTOP, process)
-            standing[process.name] = process
+        if file_name(process) not in standing:
+            process.send(signal.SIGSTOP)
+            standing[file_name(process)] = process

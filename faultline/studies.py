@@ -5,15 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 from faultline.tasks.command import Commands, command, no_cluster, own_process
-from faultline.tasks.options import (
-    Duration,
-    File,
-    Names,
-    Number,
-    Text,
-    Value,
-    path_of,
-)
+from faultline.tasks.options import Duration, File, Names, Number, Text, Value, path_of
 from provision.inventory import units
 from provision.inventory.units import listed
 from provision.reporting.result import Result

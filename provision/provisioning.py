@@ -7,10 +7,13 @@ again: completed steps are not repeated.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeVar
 
 from provision import rosters
+from provision.agent.inspection import Inspect
 from provision.connect import placement
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
@@ -113,7 +116,14 @@ class _Provisioning:
         # Without its namespace (--check, --limit) a host can still have files and processes.
         connector = self.cluster.connector(host)
         commands = host_facts(self.inventory, host, managed_paths(self.inventory, host))
-        return gather(connector, commands, outside=connector.lacks_network)
+        facts = gather(connector, commands, outside=(outside := connector.lacks_network))
+        if not facts.python:  # it is installed first, and the facts are then gathered again
+            return facts
+        checks, redis = readiness.own_checks(self.inventory, host), self.inventory.redis
+        ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
+        request = Inspect(checks=checks, address=host.address, ports=ports)
+        python = shlex.quote(facts.python_path)
+        return replace(facts, **self.cluster.call(host, request, python=python, outside=outside))
 
     def prepare(
         self, hosts: list[Host], tallies: dict[str, StepCounts]

@@ -21,12 +21,11 @@ from typing import Any
 
 import toml
 
+from provision.agent.programs import supervisord
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.connect.placement import placed
 from provision.host import namespaces
-from provision.host.gathering.fact_commands import PROCESS_INFO
-from provision.host.gathering.facts import process_infos, program_name
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory, load
 from tests import forked
@@ -123,12 +122,11 @@ class TestCluster:
 
     def programs(self, host: str) -> dict[str, int]:
         """Process ids by program name, as supervisord on the host has them."""
-        folder = self.folder(host)
-        # Sooner than supervisorctl says it.
-        asked = f"{folder}/env/bin/python -I -S - {folder}/run/supervisor.sock"
-        said = self.connector(host).run(asked, stdin=PROCESS_INFO.read_bytes(), check=False).stdout
-        infos = process_infos(said) or []
-        return {program_name(i): i["pid"] for i in infos if i["statename"] == "RUNNING"}
+        try:
+            infos = supervisord.programs(str(self.folder(host)))
+        except OSError:
+            return {}
+        return {supervisord.full_name(i): i["pid"] for i in infos if i["statename"] == "RUNNING"}
 
     def all_run(self, host: str) -> bool:
         """Whether every program that the host should have runs."""

@@ -20,7 +20,7 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import FAIL
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.result import Listener
@@ -103,20 +103,18 @@ class ChaosRun:
 
     def _read(self, host: Host, work: Work) -> None:
         """Read the latest job on a host's replica every READ_SECONDS until the end."""
-        with WordCountHosts(self._inventory) as cluster:
+        with JobHosts(self._inventory) as cluster:
             while not self._over.wait(READ_SECONDS):
                 for job in work.latest:
                     self._snapshot(cluster, host, "read", job, WORDS)
 
     def _read_all(self, kind: str, jobs: Sequence[str], words: int) -> None:
-        with WordCountHosts(self._inventory) as cluster:
+        with JobHosts(self._inventory) as cluster:
             for host in self._inventory.replicas:
                 for job in jobs:
                     self._snapshot(cluster, host, kind, job, words)
 
-    def _snapshot(
-        self, cluster: WordCountHosts, host: Host, kind: str, job: str, words: int
-    ) -> None:
+    def _snapshot(self, cluster: JobHosts, host: Host, kind: str, job: str, words: int) -> None:
         with self._history.operation(host.name, kind, job) as outcome:
             try:
                 command = ("snapshot", "--job", job, "--limit", str(words))

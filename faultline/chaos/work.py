@@ -22,7 +22,7 @@ from faultline.history.operation import FAIL, UNKNOWN
 from faultline.history.recording import History
 from faultline.runs import recorded
 from faultline.tasks.command import Error
-from faultline.wc_client.hosts import Answer, WordCountHosts
+from faultline.wc_client.hosts import Answer, JobHosts
 from provision.build.cache import DATA
 from provision.inventory.model import Inventory
 
@@ -218,7 +218,7 @@ class Work:
                 raise Error("it is incomplete, also after retry-dead")
         if self._workload != "slow-job":
             return None
-        with WordCountHosts(self._inventory) as cluster:
+        with JobHosts(self._inventory) as cluster:
             now = time.time()
             events = recorded.ask(cluster, job, now - self._history.now()).events(now)
         cuts = [event for event in events if event["kind"] == "partition"]

@@ -26,7 +26,7 @@ from faultline.jobs.state.finding import require
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -72,7 +72,7 @@ class _Recount(NamedTuple):
 
 
 def verify(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     name: str,
     limit: int,
     report: Callable[[str], None],
@@ -131,7 +131,7 @@ def verify(
     return answer | {"verdict": verdict, "reason": "; ".join(failures)}
 
 
-def _changed_input(cluster: WordCountHosts, spec: JobSpec) -> str:
+def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
     """Return why the input, not the replicas, may be the reason of differences that all replicas
     have; else ""."""
     try:
@@ -200,7 +200,7 @@ def _unfinished(name: str, replies: dict[str, HostState]) -> str:
 
 
 def _recount_job(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     report: Callable[[str, int], None],
     hosts: Sequence[Host],
@@ -222,7 +222,7 @@ def _recount_job(
 
 
 def recount(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     report: Callable[[str, int], None],
     hosts: Sequence[Host],
@@ -252,11 +252,7 @@ def recount(
 
 
 def _run_recount(
-    cluster: WordCountHosts,
-    spec: JobSpec,
-    host: Host,
-    options: list[str],
-    report: Callable[[int], None],
+    cluster: JobHosts, spec: JobSpec, host: Host, options: list[str], report: Callable[[int], None]
 ) -> Answer:
     answer: Answer = {}
     for answer in cluster.stream(host, "recount", "--job", spec.name, *options):
@@ -266,11 +262,7 @@ def _run_recount(
 
 
 def _compare_table(
-    cluster: WordCountHosts,
-    spec: JobSpec,
-    table: bytes | HostFile,
-    limit: int,
-    hosts: Sequence[Host],
+    cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
     """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
@@ -283,11 +275,7 @@ def _compare_table(
 
 
 def compare(
-    cluster: WordCountHosts,
-    spec: JobSpec,
-    expected: Counter[str],
-    limit: int,
-    hosts: Sequence[Host],
+    cluster: JobHosts, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
     """Compare each replica with `expected`. Return {"merged", "published", "different",
     "differences"} for each.
@@ -300,7 +288,7 @@ def compare(
 
 
 def _run_compare(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     expected: bytes | HostFile,
     options: list[str],

@@ -6,12 +6,12 @@ import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.formats import columns, printable
 
 
-def top(cluster: WordCountHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
+def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
     """Return the words that are among the most frequent on any of these replicas."""
     words = ("top", "--job", job, "--limit", str(limit))
     highest: Counter[str] = Counter()
@@ -22,7 +22,7 @@ def top(cluster: WordCountHosts, job: str, limit: int, hosts: Sequence[Host]) ->
 
 
 def count(
-    cluster: WordCountHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
+    cluster: JobHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
 ) -> dict[str, Answer]:
     """Return {"applied", "words"} or {"error"} by replica."""
     text = json.dumps(words)

@@ -12,7 +12,7 @@ from faultline.history import verdict as verdicts
 from faultline.jobs.progress import recording
 from faultline.jobs.state import finding
 from faultline.jobs.stream import sample
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration, plural
@@ -23,7 +23,7 @@ def verify(
     inventory: Inventory, job: str, limit: int, without: Sequence[str], listener: Listener
 ) -> Result[Verdict]:
     started = time.monotonic()
-    with WordCountHosts(inventory) as cluster, listener.activity() as report:
+    with JobHosts(inventory) as cluster, listener.activity() as report:
         report("recounting serially")
         answer = verifying.verify(cluster, job, limit, report, without)
         if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":

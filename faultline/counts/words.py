@@ -10,7 +10,7 @@ from faultline.counts import each_replica
 from faultline.jobs.progress.top_words import ask_top, table
 from faultline.jobs.state.job_state import JobState, ask, job_state, latest
 from faultline.replicas.read_repair import Repair, repair_lines
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import plural
 from provision.reporting.result import Result, reasons
@@ -37,7 +37,7 @@ def top(
 ) -> Result[Counts]:
     """Return the most frequent words of the first of ``hosts`` that answers, and those of ``each``
     side by side. A limit of 0 means all."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
         words = ask_top(cluster, name, limit, hosts, *["--repair"] * repair)
         answer = _joined(words, _state(cluster, name)[1] if repair else state)
@@ -51,7 +51,7 @@ def count(
     inventory: Inventory, job: str, words: Sequence[str], hosts: Sequence[Host], *, each: bool
 ) -> Result[Counts]:
     """Return the counts of words, as `top` does."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
         text = json.dumps(words)
         found = cluster.first(lambda h: cluster.ask(h, "count", "--job", name, stdin=text), hosts)
@@ -61,7 +61,7 @@ def count(
     return _result(answer)
 
 
-def _state(cluster: WordCountHosts, job: str) -> tuple[str, JobState | None]:
+def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
     """Return the name of the named or latest job, and the state of the whole job.
 
     Call it before asking a replica for words, so that the words are never older than the state.

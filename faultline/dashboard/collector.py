@@ -14,7 +14,7 @@ from faultline.observe.status import snapshot
 from faultline.observe.status.gathering import compose
 from faultline.observe.timeline.chart import colour
 from faultline.runs.seconds import merged, percentiles
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
@@ -39,7 +39,7 @@ class Collector:
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
         self._over = threading.Event()
-        self._cluster = WordCountHosts(inventory, may_only_run=True)
+        self._cluster = JobHosts(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job, and its replicas' digests
         self._top: dict[str, Any] = {}
         #: The time at which a page last got an event, in monotonic seconds.
@@ -61,9 +61,9 @@ class Collector:
                     self._log.extend(f"{host.name} {line}" for line in answer["log"])
                     self._latest[host.name] = time.monotonic(), answer
                 reason = "its observer ended"
-            except (ConnectorError, ValueError) as error:
+            except ConnectorError as error:
                 reason = str(error)
-            self._latest[host.name] = time.monotonic(), HostError(host.name, _short_reason(reason))
+            self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
             self._over.wait(AGAIN_SECONDS)
 
     def _follow_words(self) -> None:
@@ -147,16 +147,10 @@ def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:
 
 
 def _bands(hosts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the latest faults (provision/agent/records/history.py), each once, with host and colour."""
+    """Return the latest faults of all hosts, each once, with host and colour."""
     by_id = {
         fault["id"]: fault | {"host": name, "colour": colour(fault["fault"])}
         for name, host in hosts.items()
         for fault in host["past_faults"]
     }
     return list(by_id.values())
-
-
-def _short_reason(reason: str) -> str:
-    if "No such file or directory" in reason or "does not exist" in reason:
-        return "is not provisioned (run: fab provision)"
-    return reason.splitlines()[-1] if reason else "no reason given"

@@ -18,7 +18,7 @@ from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
 from provision.reporting.exit_codes import CommandError
 
-#: Later versions of Python warn of forks of threads (faults/host_here.py), and a user may have made
+#: Later versions of Python warn of forks of threads (agent_fork.py), and a user may have made
 #: warnings errors.
 PYTHON = (sys.executable, "-P", "-W", "ignore::DeprecationWarning")
 SERVER = (

@@ -16,20 +16,12 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from importlib import import_module
 
-from faultline.faults import host_here
 from faultline.tasks.command import Command, Reply
-from provision.connect.loopback import LoopbackConnector
+from provision.connect import agent_fork
 from provision.reporting.exit_codes import Interrupted, handle_interruptions
 from wc.core import forks
 
-#: Modules of faults, which have to be fast. A fork of a thread must not import anything: another
-#: thread may have been importing it.
-FAULTS = (
-    *("argparse", "http.client", "faultline.faults.table", "faultline.faults.heal"),
-    *(f"provision.agent.{name}" for name in ("verbs", "probe", "ready", "restart")),
-    *(f"cgroups.{name}" for name in ("v1", "v2", "signals", "probe")),
-)
-#: Other commands run here too if they must change their user.
+#: Modules to import in the background. Their commands run here if they must change their user.
 OPERATIONS = (
     *("jobs.revise_job", "jobs.run_stream", "jobs.run_map_reduce", "jobs.list_and_delete"),
     *("counts.verify", "counts.words", "observe.show_status", "observe.logs", "observe.runs"),
@@ -40,9 +32,8 @@ OPERATIONS = (
 def main(control: int, commands: Mapping[str, Command]) -> None:
     if os.fork():
         os._exit(0)  # the program gets no child that it has not started itself
-    for module in FAULTS:
-        import_module(module)
-    LoopbackConnector.shortcut = staticmethod(host_here.run)
+    import_module("faultline.faults.heal")  # and with it all faults, which have to be fast
+    agent_fork.enable()
     door = socket.socket(fileno=control)
     door.settimeout(None)
     forks.serve(door, _clients(door), partial(_run, commands), b"1", signal.SIGTERM)

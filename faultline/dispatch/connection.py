@@ -104,7 +104,7 @@ class Runner(fabric.Remote):  # type: ignore[misc]
         if self.using_pty:
             size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
             words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", size + words[-1]]
-        words = [*isolation.for_commands(self.context.inventory, self.context.connector.host), *words]
+        words[:0] = isolation.for_commands(self.context.inventory, self.context.connector.host)
         line = f"cd {self.context.folder} && exec {shlex.join(words)}"
         self.session = Session(self.context.connector, line)
         self.context.sessions.add(self.session)

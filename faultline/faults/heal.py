@@ -1,14 +1,15 @@
-"""End faults of any kind, and prove that all hosts connect again."""
+"""`fab heal`: end faults of any kind, and prove that all hosts connect again."""
 
 from __future__ import annotations
 
-from faultline.faults import remote
 from faultline.faults.answers import Gone, Healed
+from faultline.faults.injection import end_faults
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
-from faultline.faults.network.iptables_rules import ports_of
 from faultline.faults.report import FaultReport, NoEffectError
 from faultline.faults.table import KINDS
+from provision.agent.faults.engine import EndFaults, Ending
+from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
@@ -27,17 +28,13 @@ def heal(
     if ids and every:
         raise UsageError("--only and --all exclude each other: choose one")
     report = FaultReport(listener, Healed(healed=[]))
-
-    def matches(fault: remote.InForce) -> bool:
-        return fault["id"] in ids if ids else every or fault["fault"] in CUTS
-
+    request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
     with Hosts(inventory) as hosts:
-        by_host = report.succeeded(remote.end_matching(hosts, inventory.hosts, matches))
-        ended = [fault for ending in by_host.values() for fault in ending.ended]
-        left = {f["id"] for ending in by_host.values() for f in ending.left if f["fault"] in CUTS}
-        for fault in ended:
-            report.answer["healed"].append(Gone(id=fault["id"], host=fault["host"]))
-            report.say(f"{fault['host']}: ended {fault['id']}: {fault['text']}")
+        by_host = report.succeeded(end_faults(hosts, inventory.hosts, request))
+        ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
+        for host, fault in ended:
+            report.answer["healed"].append(Gone(id=fault["id"], host=host))
+            report.say(f"{host}: ended {fault['id']}: {fault['text']}")
         if failed := [host.name for host in inventory.hosts if host.name not in by_host]:
             report.answer["not_healed"] = failed
         if not ended:
@@ -47,14 +44,21 @@ def heal(
                 f"{','.join(ids) + ' is not' if ids else none} in force{where}: nothing to end"
             )
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
-            ports = {inventory.redis.port, *(port for f in ended for port in ports_of(f["heal"]))}
-            _prove(hosts, report, sorted(ports), sorted(left))
+            ports = {inventory.redis.port, *(port for _, f in ended for port in f["ports"])}
+            _prove(hosts, report, sorted(ports), by_host)
     return report
 
 
-def _prove(hosts: Hosts, report: FaultReport[Healed], ports: list[int], left: list[str]) -> None:
-    """Measure the links. While partitions are ``left``, do not wait until all hosts connect."""
-    rows, failed = (reachability.matrix if left else reachability.proof)(hosts, ports=ports)
+def _prove(
+    hosts: Hosts, report: FaultReport[Healed], ports: list[int], endings: dict[str, Ending]
+) -> None:
+    """Measure the links. Do not wait for those that the remaining faults keep down."""
+    active = [(host, fault) for host, ending in endings.items() for fault in ending["left"]]
+    stopped = {host for host, fault in active if fault["keeps_down"] in ("redis", ALL_PROGRAMS)}
+    if left := sorted({fault["id"] for _, fault in active if fault["fault"] in CUTS}):
+        rows, failed = reachability.matrix(hosts, ports=ports)
+    else:
+        rows, failed = reachability.proof(hosts, ports, stopped)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
     for line in reachability.matrix_lines(rows):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterable, Mapping
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
-from faultline.faults import remote
 from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
-from provision.agent.faults.engine import FaultRequest
-from faultline.faults.kind import ANY, HOST, FaultCommands, Kind
+from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.options import FaultCall
-from faultline.faults.report import A, FaultReport
+from faultline.faults.report import A, FaultReport, NoEffectError, interrupted
 from faultline.faults.targets import Target, select
-from provision.connect.contract import Connector
+from provision.agent.faults.engine import EndFaults, Ending, StartFault
+from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.connect.agent import unless_unprovisioned
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory.model import Host
 from provision.named_inventory import named_hosts
@@ -21,7 +21,7 @@ from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
 T = TypeVar("T")
-CommandsOf = Callable[[Target], FaultCommands]
+PlanOf = Callable[[Target], FaultPlan]
 
 
 class Injection(FaultReport[A]):
@@ -38,6 +38,7 @@ class Injection(FaultReport[A]):
         # Where nothing counts, a program named redis is the user's own.
         self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
         self.hosts = Hosts(request.inventory)
+        self.sent: list[str] = []  # the IDs of the faults that may be active
         if seed is not None:
             answer["seed"] = seed
             self.say(f"chosen at random; repeat it with: --random --seed {seed}")
@@ -45,19 +46,21 @@ class Injection(FaultReport[A]):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         self.hosts.close()
+        if isinstance(error, KeyboardInterrupt) and self.sent:
+            raise interrupted(self.sent) from None
 
-    def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
-        """Return the order to a host to begin the fault; with 0 seconds it is over at once."""
-        name = self.kind.id(target.name, secrets.token_hex(3))
-        return FaultRequest(
-            name, self.kind.name, target.name, seconds=seconds, **commands._asdict()
-        )
+    def order(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:
+        fault_id = self.kind.id(target.name, secrets.token_hex(3))
+        return plan.request(self.kind, fault_id, target.name, seconds)
 
-    def each(
-        self, work: Callable[[Connector, Target], T], targets: Iterable[Target]
-    ) -> dict[Target, T]:
+    def send(self, orders: Mapping[Target, StartFault]) -> dict[Target, Any]:
+        """Start the faults, and return the results of the targets that accept them."""
+        self.sent += [order.id for order in orders.values() if order.seconds]
+        return self.each(lambda target: self.hosts.call(target.host, orders[target]), orders)
+
+    def each(self, work: Callable[[Target], T], targets: Iterable[Target]) -> dict[Target, T]:
         """Call `work` for each target, hosts in parallel and a host's targets in turn.
 
         Return the results of the targets that have one, and note the errors of the others.
@@ -68,7 +71,7 @@ class Injection(FaultReport[A]):
 
         def attempt(target: Target) -> tuple[Target, T | Exception]:
             try:
-                return target, work(self.hosts.connector(target.host), target)
+                return target, work(target)
             except Exception as error:
                 return target, error
 
@@ -86,7 +89,7 @@ class Injection(FaultReport[A]):
         """Tell people, not programs, where the effect on workers shows, or that they are idle."""
         if not self.listener.is_person or self.targets[0].program != "worker":
             return
-        if remote.may_count(self.hosts):
+        if may_count(self.hosts):
             self.say("see each worker's speed: fab status")
         else:
             self.say("no job is running, so workers have nothing to count: fab start-job")
@@ -98,18 +101,16 @@ class LastingInjection(Injection[Begun]):
     def __init__(self, request: FaultCall, kind: Kind) -> None:
         super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
         self.seconds = request.seconds
-        self.begun: dict[Target, str] = {}  # with the output of its `before`
+        self.begun: dict[Target, Any] = {}  # with what each fault's `prepare` returned
 
-    def begin(self, commands: Mapping[Target, FaultCommands]) -> None:
-        orders = {target: self.order(target, one, self.seconds) for target, one in commands.items()}
+    def begin(self, plans: Mapping[Target, FaultPlan]) -> None:
+        orders = {target: self.order(target, one, self.seconds) for target, one in plans.items()}
         if not (dry_run := self.answer["dry_run"]):
-            self.begun = self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
+            self.begun = self.send(orders)
         for target in orders if dry_run else self.begun:
             order = orders[target]
             self.answer["faults"].append(entry(order, target.host.name))
             self.say(f"{target.label}: {'would be ' * dry_run}{order.text} for {self.seconds:g} s")
-            if dry_run:
-                self.say(f"  would run: {order.apply}\n  and at the end: {order.heal}")
 
     def finish(self) -> Result[Begun]:
         """Say how to end it sooner, and return the result."""
@@ -122,30 +123,29 @@ class LastingInjection(Injection[Begun]):
         return self.result()
 
 
-def entry(order: FaultRequest, host: str) -> Lasting:
+def entry(order: StartFault, host: str) -> Lasting:
     return Lasting(
-        id=order.id, fault=order.fault, host=host, target=order.target, seconds_left=order.seconds
+        id=order.id, fault=order.kind, host=host, target=order.target, seconds_left=order.seconds
     )
 
 
-def begin(request: FaultCall, kind: Kind, commands: CommandsOf) -> Result[Begun]:
+def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Begun]:
     """Begin a fault with a deadline on each target."""
     with LastingInjection(request, kind) as fault:
-        fault.begin({target: commands(target) for target in fault.targets})
+        fault.begin({target: plan(target) for target in fault.targets})
         return fault.finish()
 
 
-def inject_once(request: FaultCall, kind: Kind, commands: CommandsOf) -> Result[Killed]:
-    """Inject a fault that is over at once. Its `before` has to identify the process."""
+def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
+    """Inject a fault that is over at once. Its `prepare` has to identify the process."""
     with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
-        orders = {target: fault.order(target, commands(target), 0.0) for target in fault.targets}
+        orders = {target: fault.order(target, plan(target), 0.0) for target in fault.targets}
         if request.dry_run:
             for target, order in orders.items():
                 fault.say(f"{target.label}: would be {order.text}")
             return fault.result()
-        processes = fault.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
-        for target, process in processes.items():
-            pid = int(process.split()[0])
+        processes = fault.send(orders)
+        for target, (pid, _) in processes.items():
             fault.answer["killed"].append(Hit(host=target.host.name, target=target.name, pid=pid))
             fault.say(f"{target.label}: process {pid} {orders[target].text}; it is started again")
         if processes:
@@ -156,25 +156,53 @@ def inject_once(request: FaultCall, kind: Kind, commands: CommandsOf) -> Result[
 def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
     """End the faults of these kinds and their short forms on the named targets, or on all."""
     report = FaultReport(request.listener, Ended(healed=[]))
-    affected, named = named_hosts(request.inventory, "--host", request.host), None
-    if request.process or kind.program not in (ANY, HOST):
-        targets, _ = select(request._replace(all=True), kind.program)
+    affected, names = named_hosts(request.inventory, "--host", request.host), None
+    if request.process or request.worker is not None or kind.program not in (ANY, HOST):
+        targets, _ = select(request._replace(all=True), kind.program, with_extra=True)
         affected = list(dict.fromkeys(target.host for target in targets))
-        named = {(target.host.name, target.name) for target in targets}
+        names = [target.name for target in targets]
     if request.dry_run:
         report.say(f"would end {kind.name} on {', '.join(host.name for host in affected)}")
         return report.result()
-
-    def matches(fault: remote.InForce) -> bool:
-        is_named = named is None or (fault["host"], fault["target"]) in named
-        return is_named and any(fault["fault"] in one.names for one in (kind, *others))
-
+    ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
     with Hosts(request.inventory) as hosts:
-        by_host = report.succeeded(remote.end_matching(hosts, affected, matches))
-    for fault in (fault for ending in by_host.values() for fault in ending.ended):
-        report.answer["healed"].append(fault["id"])
-        target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
-        report.say(f"{fault['host']}{target}: no longer {fault['text']}")
+        by_host = report.succeeded(end_faults(hosts, affected, ending))
+    for host, result in by_host.items():
+        for fault in result["ended"]:
+            report.answer["healed"].append(fault["id"])
+            target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
+            report.say(f"{host}{target}: no longer {fault['text']}")
+        is_off = any(fault["keeps_down"] == ALL_PROGRAMS for fault in result["left"])
+        if kind.effect == "stops" and is_off and (names or result["ended"]):
+            report.fail(host, NoEffectError("The host is powered off. Run `fab power-on`."))
     if not report.answer["healed"] and not report.errors:
         report.say(f"no {kind.name} is in force there: nothing to end")
     return report.result()
+
+
+def may_count(hosts: Hosts) -> bool:
+    """Return True if a host runs a job, or does not answer and may run one."""
+    # A change of the job's files makes its manifest newer than its outcome.
+    running = (
+        'for job in */; do [ -e "$job/spec.json" ] &&'
+        ' [ ! "$job/outcome.json" -nt "$job/manifest.jsonl" ] && echo "$job"; done; :'
+    )
+
+    def jobs(host: Host) -> str:
+        command = f"cd {hosts.inventory.folder(host)}/jobs 2>/dev/null && {running}"
+        return hosts.connector(host).run(command).stdout
+
+    return any(hosts.each(jobs, hosts.inventory.origins).values())
+
+
+def end_faults(
+    hosts: Hosts, affected: Iterable[Host], request: EndFaults
+) -> dict[str, Ending | Exception]:
+    """End faults on these hosts. Return each host's result or error, by its name."""
+
+    def work(host: Host) -> Ending:
+        with unless_unprovisioned():
+            return hosts.call(host, request)
+        return Ending(ended=[], left=[])
+
+    return hosts.each(work, affected)

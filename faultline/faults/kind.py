@@ -1,4 +1,4 @@
-"""A kind of fault: a row of the table (table.py), and its commands on a target."""
+"""A kind of fault: a row of the table (table.py), and its plan for a target."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Literal, NamedTuple
 
+from provision.agent.faults.engine import StartFault
+from provision.agent.faults.fault import Fault
 from provision.connect.contract import Connector
 from provision.inventory.model import Inventory
 
@@ -16,18 +18,19 @@ Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]
 ANY, LINKS, HOST = "*", "links", ""
 
 
-class FaultCommands(NamedTuple):
-    """Shell commands for the target; `text` describes the fault in status.
+class FaultPlan(NamedTuple):
+    """The `fault` that a host is to inject, and the `text` that describes it in `fab status`.
 
-    `heal` must be idempotent. FaultRequest in host/engine.py describes the other fields.
+    It is injected again `every` so many seconds, unless that is 0.
     """
 
     text: str
-    apply: str
-    before: str = ":"
-    heal: str = ":"
-    inherit: bool = False
+    fault: Fault
     every: float = 0.0
+
+    def request(self, kind: Kind, id_: str, target: str, seconds: float) -> StartFault:
+        """Return the request that starts it. With 0 seconds it is over at once."""
+        return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
 
 
 class Strike(NamedTuple):
@@ -66,7 +69,7 @@ class Kind:
     short_forms: list[Kind] = field(default_factory=list, init=False)
 
     def short(self, name: str, program: str, *, ends: str = "", drawn_as: str = "") -> Kind:
-        """Declare this kind's own name for one program: kill-worker of kill."""
+        """Declare the name under which hosts record this kind for one program: kill-worker."""
         form = replace(self, name=name, program=program, ends=ends, drawn_as=drawn_as)
         self.short_forms.append(form)
         return form

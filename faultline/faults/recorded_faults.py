@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import math
-from contextlib import suppress
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 
+from provision.agent.records.history import parse
 from provision.agent.records.history import since as faults_since
 from provision.connect.contract import Connector
 
-#: Maximum seconds until a host answers.
-ANSWER_SECONDS = 60.0
 #: Seconds that a disk may take to fill, and a program to end after a write has failed.
 FULL_SECONDS = 3.0
 
@@ -28,8 +25,7 @@ class Exit(TypedDict):
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were in force on a host at ``since``, seconds since the epoch, or later.
 
-    {"id", "fault", "host", "target", "text", "began", "ended"}, as in provision/agent/records/history.py; []
-    for a host without a history. Raises ConnectorError.
+    Each has "id", "fault", "host", "target", "text", "began" and "ended". Raises ConnectorError.
     """
     lines = _read(connector, folder, "faults")
     return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
@@ -40,11 +36,8 @@ def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
 
     A full disk counts as the cause of all exits while it lasts.
     """
-    found: list[Exit] = []
-    for line in _read(connector, folder, "exits").splitlines():
-        with suppress(ValueError):  # a full disk may have cut the line short
-            found.append({"host": connector.host.name} | json.loads(line))
-    found = [one for one in found if one["at"] >= since]
+    recent = (one for one in parse(_read(connector, folder, "exits")) if one["at"] >= since)
+    found = [cast(Exit, {"host": connector.host.name} | one) for one in recent]
     faults = history(connector, folder, since - FULL_SECONDS) if found else []
     full = [
         (fault["began"] - FULL_SECONDS, (fault["ended"] or math.inf) + FULL_SECONDS)
@@ -55,6 +48,6 @@ def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
 
 
 def _read(connector: Connector, folder: str, name: str) -> str:
-    # As `python -m faults.host history`, but without the start of Python, which takes longest.
+    # Every job waits for this at its end, and starting the agent would take ten times as long.
     command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
-    return connector.run(command, timeout=ANSWER_SECONDS).stdout
+    return connector.run(command).stdout

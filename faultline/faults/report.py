@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Generic, TypeVar
 
 from faultline.faults.answers import Answer, Failure
-from provision.connect.contract import CommandFailed, missing_host
+from provision.connect.agent import AgentError
+from provision.connect.contract import CommandFailed
 from provision.connect.hosts import divided
+from provision.reporting.exit_codes import Interrupted
 from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=Answer)
@@ -29,11 +31,9 @@ class FaultReport(Generic[A]):
     def fail(self, where: str, error: Exception) -> None:
         """Note an error. The result has failed if the target refused; else it is unknown."""
         reason = str(error).removeprefix(f"{where}: ")
-        if isinstance(error, CommandFailed):
-            reason = missing_host(error.result.stderr) or error.result.stderr.strip() or reason
-            if "No module named faults.host." in reason:
-                reason = "needs a newer host: fab provision"
-        elif not isinstance(error, NoEffectError):
+        if isinstance(error, AgentError):
+            reason = error.reason
+        elif not isinstance(error, CommandFailed | NoEffectError):
             self._is_unknown = True
         failure = Failure(target=where, error=reason)
         if failure not in self.errors:  # a silent host fails at each step
@@ -51,3 +51,11 @@ class FaultReport(Generic[A]):
     def result(self) -> Result[A]:
         reason = "; ".join(f"{e['target']}: {e['error']}" for e in self.errors)
         return Result(self.answer, (), reason, reason * self._is_unknown)
+
+
+def interrupted(ids: Iterable[str]) -> Interrupted:
+    """Return the error for a Ctrl-C that came after these faults were sent to their hosts."""
+    return Interrupted(
+        "Interrupted, but the fault may stay active until its deadline. Run `fab heal --only"
+        f" {','.join(dict.fromkeys(ids))}` to end it now."
+    )

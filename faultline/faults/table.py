@@ -24,6 +24,8 @@ def ended_by(words: Sequence[str]) -> Kind | None:
     """Return the kind of faults that a command line ends; None if it ends none."""
     for kind in KINDS.values():
         command, *options = kind.ends.split() or [""]
-        if command == words[0] and set(options) <= set(words):
+        # `kill --process redis --off` is the long form of `kill-redis --off`.
+        long_forms = [one.name for one in KINDS.values() if command in one.names]
+        if words[0] in (command, *long_forms) and set(options) <= set(words):
             return kind
     return None

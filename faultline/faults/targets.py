@@ -8,13 +8,11 @@ Extra workers, which run only while they are needed, have to be named.
 from __future__ import annotations
 
 import random
-import shlex
 from dataclasses import dataclass
 
 from faultline.faults.kind import ANY, HOST
 from faultline.faults.options import FaultCall, seed_of
-from provision.host.layout import EXTRA_WORKERS, program_names
-from provision.host.supervisord.supervision import WORKERS, supervisorctl
+from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
@@ -63,46 +61,13 @@ class Target:
             return f"--host {self.host.name}"
         return f"--host {self.host.name} --worker {self.name.removeprefix('worker-')}"
 
-    def tool(self, module: str, *words: str) -> str:
-        """The command line of a Python module that provisioning has installed on the host."""
-        return shlex.join([f"{self.folder}/env/bin/python", "-I", "-m", module, *words])
 
-    @property
-    def supervised(self) -> str:
-        """The name by which supervisord knows it."""
-        if self.program == self.name:
-            return self.name
-        number = int(self.name.removeprefix("worker-"))
-        always = number < self.inventory.workers.per_host
-        return f"{WORKERS if always else EXTRA_WORKERS}:{self.name}"
-
-    @property
-    def process(self) -> str:
-        """A shell command that prints `PID START` of the program, or fails and says why."""
-        return self.tool("faults.host", "identify", self.supervised, "--data", self.folder)
-
-    @property
-    def start(self) -> str:
-        """A shell command that starts the program, unless it runs."""
-        return f"{supervisorctl(self.folder)} start {self.supervised}"
-
-    def halt(self, *options: str) -> str:
-        """Return a shell command that stops the program, and checks that no process is left."""
-        return self.tool("faults.host.halt", self.folder, self.supervised, *options)
-
-    def signal(self, name: str, process: str) -> str:
-        """Return a shell command that sends STOP, CONT or KILL to a `process`, PID START.
-
-        All processes of a user's own program get it.
-        """
-        group = " --group" if self.is_own else ""
-        return f"{self.tool('faults.host', 'signal')} {name} {process}{group}"
-
-
-def select(request: FaultCall, program: str) -> tuple[list[Target], int | None]:
+def select(
+    request: FaultCall, program: str, *, with_extra: bool = False
+) -> tuple[list[Target], int | None]:
     """Return the targets of a request among a program's processes, and the seed of a random choice.
 
-    Raises UsageError.
+    `with_extra` includes the extra workers even if they are not named. Raises UsageError.
     """
     if program == "redis":  # not a program of the user's own with that name
         require_counting(request.inventory)
@@ -110,7 +75,7 @@ def select(request: FaultCall, program: str) -> tuple[list[Target], int | None]:
         hosts = named_hosts(request.inventory, "--host", request.host)
         matching = [Target(request.inventory, host, HOST) for host in hosts]
     else:
-        matching = _matching(request, request.process if program == ANY else program)
+        matching = _matching(request, request.process if program == ANY else program, with_extra)
     if request.all and request.random:
         raise UsageError("--all and --random exclude each other: choose one")
     if request.seed is not None and not request.random:
@@ -125,10 +90,11 @@ def select(request: FaultCall, program: str) -> tuple[list[Target], int | None]:
     return [target for target in matching if target.name == matching[0].name], None
 
 
-def _matching(request: FaultCall, name: str | None) -> list[Target]:
+def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
     """Return the processes of a name that match --host and --worker.
 
-    `worker` stands for the workers. No name stands for the user's only program.
+    `worker` stands for the workers. Without a name, --worker implies it; otherwise the default is
+    the user's only program.
     """
     inventory = request.inventory
     names = {
@@ -136,13 +102,17 @@ def _matching(request: FaultCall, name: str | None) -> list[Target]:
         for host in inventory.hosts
     }
     known = dict.fromkeys(name for of_host in names.values() for name in of_host)
+    if not name and request.worker is not None:
+        name = "worker"
     name = name or (inventory.programs[0].name if len(inventory.programs) == 1 else "")
     if not name:
         raise UsageError(f"--process is missing: there are {', '.join(known)}")
     program, _, number = name.partition("-")
+    if request.worker is not None and name != "worker":
+        raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
     if program == "worker" and inventory.cluster.counting:
         hosts, workers = named_hosts(inventory, "--host", request.host), inventory.workers
-        numbers = list(range(workers.per_host))
+        numbers = list(range(workers.max_per_host if with_extra else workers.per_host))
         if (worker := number or request.worker) is not None:
             allowed = count(0, workers.max_per_host - 1)
             numbers = [allowed.option("--worker", str(worker).removeprefix("worker-"))]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TypedDict
 
 from faultline.jobs.state import job_list
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.formats import format_age, format_size, plural
 from provision.reporting.result import Result, reasons
@@ -26,7 +26,7 @@ class Deleted(TypedDict):
 
 
 def jobs(inventory: Inventory) -> Result[Jobs]:
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         listing = job_list.ask(cluster)
     answer = Jobs(jobs=listing.jobs, unreachable=listing.unreachable)
     return Result(answer, _text(listing), failed=reasons(listing.unreachable))
@@ -72,7 +72,7 @@ def delete_job(
     """Delete a job that is ``running``, or else one that has ended. Raises JobError."""
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow, and the list does without
 
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         name = (spec := finding.require(cluster, job)).name
         listing = job_list.ask(cluster)
         listing.origins.setdefault(name, list(spec.origins))  # no replica lists a job that starts
@@ -84,14 +84,14 @@ def delete_job(
 def delete_old(
     inventory: Inventory, older_than: float | None, all_but: int | None, *, dry_run: bool
 ) -> Result[Deleted]:
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         listing = job_list.ask(cluster)
         names = job_list.choose(listing, older_than, all_but)
         return _delete(cluster, listing, names, "" if dry_run else "deleted")
 
 
 def _delete(
-    cluster: WordCountHosts, listing: job_list.Listing, names: list[str], done: str
+    cluster: JobHosts, listing: job_list.Listing, names: list[str], done: str
 ) -> Result[Deleted]:
     """``done`` says what was done; "" in a dry run."""
     later = job_list.delete(cluster, listing, names) if done and names else {}

@@ -15,7 +15,7 @@ from faultline.jobs.progress.job_results import dead_lines, figures, revision_li
 from faultline.jobs.progress.top_words import table
 from faultline.jobs.start_job import JobResult, ended, final_words, incomplete, warning
 from faultline.jobs.state import finding
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Inventory
 from provision.reporting.formats import plural
@@ -30,7 +30,7 @@ class Retried(TypedDict):
 
 def revise(
     inventory: Inventory,
-    change: Callable[[WordCountHosts], tuple[JobSpec, Revision]],
+    change: Callable[[JobHosts], tuple[JobSpec, Revision]],
     listener: Listener,
     *,
     top: int = 0,
@@ -38,7 +38,7 @@ def revise(
 ) -> Result[JobResult]:
     """Revise a job's files, and follow it until every replica has the new counts."""
     start = time.time()
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         spec, changes = change(cluster)
         listener.say(revision_line(spec.name, changes))
         answer = JobResult(job=spec.name, files=asdict(changes)) | warning(spec, listener)
@@ -61,7 +61,7 @@ def revise(
 
 def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
     """Try a job's dead splits again. Raises HostError if some host or replica does not answer."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         name, hosts = spec.name, finding.all_origins(cluster, spec)
         results = cluster.on_all(lambda host: cluster.ask(host, "retry-dead", "--job", name), hosts)

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from faultline.jobs.planning.input_patterns import fits_argument
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached, UsageError
@@ -77,7 +77,7 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
     from faultline.jobs.mapreduce import running  # noqa: PLC0415 - as above
 
     begun: list[bool] = []
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         try:
             summary = running.run(cluster, job, listener, lambda: begun.append(True))
         except KeyboardInterrupt:

@@ -18,7 +18,7 @@ from faultline.jobs.stream import max_rate, starting, summary, view
 from faultline.runs import recorded
 from faultline.runs.folder import SHED
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import divided
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
@@ -53,7 +53,7 @@ def stream(
     inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[StreamResult]:
     """Start a stream, and follow it to its end."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         spec = starting.start(cluster, request, listener.say)
         action = "started"
         if request.name not in ("", spec.name):
@@ -81,7 +81,7 @@ def stream(
 def highest_rate(
     inventory: Inventory, request: JobRequest, listener: Listener
 ) -> Result[StreamResult]:
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         kept_up, too_much, trials = max_rate.find(cluster, request, listener)
     text = (
         f"highest rate that the cluster kept up with for {max_rate.TRIAL_SECONDS:g} s: "
@@ -91,7 +91,7 @@ def highest_rate(
     return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
 
 
-def _follow(cluster: WordCountHosts, spec: JobSpec, listener: Listener) -> Progress:
+def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
     """The first Ctrl-C ends the stream; the second raises Interrupted."""
 
     def to_the_end() -> Progress:
@@ -113,7 +113,7 @@ def _follow(cluster: WordCountHosts, spec: JobSpec, listener: Listener) -> Progr
 
 
 def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         was_running = _end(cluster, spec)
     text = f"stream {spec.name} had already ended"
@@ -122,7 +122,7 @@ def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
     return Result(EndedStream(job=spec.name), [text])
 
 
-def _end(cluster: WordCountHosts, spec: JobSpec) -> bool:
+def _end(cluster: JobHosts, spec: JobSpec) -> bool:
     """End a stream. Returns False if it had ended before. Raises JobError if it is none, or if a
     host does not answer and so goes on."""
     name = spec.name
@@ -141,13 +141,10 @@ def _end(cluster: WordCountHosts, spec: JobSpec) -> bool:
 def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
     """Return the windows of all replicas, as one that was cut off may lack some. Raises HostError
     if none answers."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
         words = ("windows", "--job", name)
-        results = cluster.on_all(lambda host: cluster.ask(host, *words), inventory.replicas)
-    answers, errors = divided(results)
-    if not answers:
-        raise next(iter(errors.values()))
+        answers, _ = divided(results := cluster.ask_each(inventory.replicas, *words))
     by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
     found = [one | {"words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
     silent = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}

@@ -22,7 +22,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import sample
 from faultline.runs import recorded
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached
 from provision.reporting.formats import plural
@@ -58,7 +58,7 @@ def start_sample(
     inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[JobResult]:
     """Start a sample job, or attach to the one that runs."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         if not (name := sample.running(cluster)):
             spec = sample.start(cluster, request)
             return Result(JobResult(job=spec.name, attached=False, sample=True), sample.lines(spec))
@@ -76,7 +76,7 @@ def start_job(
 ) -> Result[JobResult]:
     """Return the job's figures and its ``top`` words. ``anew`` deletes an ended job of its name."""
     begun: list[str] = []
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         delete = partial(_delete_ended, cluster, listener) if anew else None
         try:
             job = submission.start(cluster, request, begun.append, delete, listener.say)
@@ -88,10 +88,8 @@ def start_job(
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
             # Import what the end needs while the hosts already work.
-            for module in (
-                "faultline.jobs.progress.recording",
-                "faultline.jobs.progress.word_table",
-            ):
+            for name in ("recording", "word_table"):
+                module = f"faultline.jobs.progress.{name}"
                 Thread(target=import_module, args=(module,), daemon=True).start()
             with listener.live(progress_bar.reporter) as report:
                 to_end = partial(follow, cluster, job.spec, report, anew=not job.attached)
@@ -122,11 +120,7 @@ def start_job(
 
 
 def final_words(
-    cluster: WordCountHosts,
-    job: str,
-    follow_to_end: Callable[[], Progress],
-    top: int,
-    listener: Listener,
+    cluster: JobHosts, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
 ) -> tuple[Progress, Words]:
     """Follow a job to its end, and return its most frequent words.
 
@@ -173,7 +167,7 @@ def warning(spec: JobSpec, listener: Listener) -> JobResult:
     return {"warning": reason}
 
 
-def _delete_ended(cluster: WordCountHosts, listener: Listener, name: str) -> None:
+def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
     """Delete a job that has ended. Raises JobError, HostError."""
     listing = job_list.ask(cluster)
     job_list.require_state(listing, name, running=False)
@@ -184,7 +178,7 @@ def _delete_ended(cluster: WordCountHosts, listener: Listener, name: str) -> Non
 
 
 def _outdated(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     request: JobRequest,
     job: submission.SubmittedJob,
     answer: JobResult,

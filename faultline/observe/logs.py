@@ -1,18 +1,18 @@
 """Read a program's log, or an app's output during map and reduce tasks."""
 
-from __future__ import annotations
-
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from shlex import quote
 from typing import NotRequired, TypedDict
 
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
+from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.connect.hosts import divided
+from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
-from provision.logs import lines as log_lines
+from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener, Result, Verbatim
 
 
@@ -24,7 +24,7 @@ class Log(TypedDict):
 def of_program(inventory: Inventory, host: Host, program: str, count: int) -> Result[Log]:
     """Return the last lines."""
     with connect(inventory, host) as connector:
-        lines = list(log_lines(connector, inventory, host, program, count, follow=False))
+        lines = list(_lines(connector, inventory, host, program, count, follow=False))
     return Result(Log(lines=lines), map(Verbatim, lines))
 
 
@@ -33,7 +33,7 @@ def follow(
 ) -> Result[Log]:
     """Show the last lines, and then each new one until Ctrl-C."""
     with connect(inventory, host) as connector, suppress(KeyboardInterrupt):
-        log = log_lines(connector, inventory, host, program, count, follow=True)
+        log = _lines(connector, inventory, host, program, count, follow=True)
         with closing(log), _interrupt_reads():
             for line in log:
                 listener.show(Result(Log(lines=[line]), [Verbatim(line)]))
@@ -60,7 +60,7 @@ def of_tasks(
     """Return the last lines of each task."""
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow
 
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
 
         def read(host: Host) -> str:
@@ -82,3 +82,21 @@ def of_tasks(
     none = [] if unreachable else [f"no task of job {name} has printed anything"]
     answer = Log(lines=lines, unreachable=unreachable)
     return Result(answer, [*map(Verbatim, lines)] or none, "; ".join(unreachable.values()))
+
+
+def _lines(
+    connector: Connector, inventory: Inventory, host: Host, program: str, count: int, follow: bool
+) -> Generator[str, None, None]:
+    """Yield the last `count` lines, then with `follow` every new one until the iterator is closed.
+
+    Raises UsageError for a program without a log; the message lists those that have one.
+    """
+    folder = f"{inventory.folder(host)}/log"
+    files = connector.run(f"ls {quote(folder)} 2>/dev/null", check=False).stdout.split()
+    names = sorted(name.removesuffix(".log") for name in files if name.endswith(".log"))
+    if program not in names:
+        hint = nearest(program, names) if names else "there are none yet: run `fab provision`"
+        raise UsageError(f'no log of "{program}" on {host.name}: {hint}')
+    path = quote(f"{folder}/{program}.log")
+    # -F: supervisord rotates the log.
+    yield from connector.stream(f"tail -n {count} {'-F' if follow else ''} {path} 2>/dev/null")

@@ -122,9 +122,9 @@ def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
         return run
     from faultline.jobs.progress.recording import record_now  # noqa: PLC0415
     from faultline.jobs.state import finding  # noqa: PLC0415
-    from faultline.wc_client.hosts import WordCountHosts  # noqa: PLC0415 - most timelines need no host
+    from faultline.wc_client.hosts import JobHosts  # noqa: PLC0415 - most timelines need no host
 
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         path = record_now(cluster, spec)
     return folder.find(path.name)

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TextIO
 
 from faultline.observe.status.gathering import Status, gather
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.result import Listener, Result
 
@@ -21,7 +21,7 @@ def status(
     inventory: Inventory, job: str, listener: Listener, *, every: float | None, everything: bool
 ) -> Result[Status]:
     """Return the status. With ``every``, show it at this interval in seconds until Ctrl-C."""
-    with WordCountHosts(inventory, may_only_run=not job) as cluster:
+    with JobHosts(inventory, may_only_run=not job) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow
 

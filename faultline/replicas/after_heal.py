@@ -1,14 +1,12 @@
 """The last step of `fab heal`: report how far the replicas drifted apart in the partition."""
 
-from __future__ import annotations
-
 import time
 
 from faultline.faults.answers import Healed
 from faultline.faults.report import FaultReport
 from faultline.jobs.state.job_state import ask, job_state, latest
 from faultline.wc_client.drift import missing_text
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
@@ -20,7 +18,7 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     """Add to the report of `heal` how many splits of the latest job each replica is missing."""
     if not report.answer.get("reachable") or len(inventory.replicas) < 2:
         return
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         answers = ask(cluster, "")
         job = job_state(latest(answers.values()), answers)
         if job and job.manual_repair and not job.ended and report.answer["healed"]:

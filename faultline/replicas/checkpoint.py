@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Any, TypedDict
 
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_checkpoint
@@ -35,7 +35,7 @@ def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoint
             f'replication = "{inventory.redis.replication}": there are no checkpoints, as every'
             " write is in the log of most nodes before it is acknowledged"
         )
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         # No timeout: large checkpoints take long.
         ask = partial(cluster.ask, timeout=None)
         answers = cluster.on_all(lambda redis: ask(redis, "checkpoint"), hosts)

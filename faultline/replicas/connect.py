@@ -6,7 +6,7 @@ import shlex
 from contextlib import suppress
 from typing import TypedDict
 
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.factory import abilities
 from provision.host.layout import secret_path
 from provision.inventory.model import Host, Inventory
@@ -39,7 +39,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
         "password_file": secret_path(folder, USER),
         "enter": _enter(inventory, target),
     }
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         _check(cluster, target, place)
         job = None
         if listener.is_person:
@@ -53,7 +53,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
     return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
 
 
-def _check(cluster: WordCountHosts, host: Host, place: Place) -> None:
+def _check(cluster: JobHosts, host: Host, place: Place) -> None:
     """Raise HostError if the host lacks the password or the socket."""
     for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
         command = f"test {test} {shlex.quote(str(path))}"

@@ -1,17 +1,18 @@
-"""`fab merge-counters`: merge replicas into others, directly or through a state file."""
+"""`fab merge-counters`: merge replicas into others, directly or through a state file.
 
-from __future__ import annotations
+Hosts do the merging. This module carries the state file between them and this machine.
+"""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import Any, TypedDict
 
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
-from faultline.replicas import state_file
 from faultline.replicas.read_repair import Repair, repair_replicas, unreachable_lines
-from faultline.wc_client.hosts import HostError, WordCountHosts
-from provision.inventory.model import Inventory
+from faultline.wc_client.host_file import host_file
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.formats import format_size, plural
 from provision.reporting.result import Listener, Result, reasons
@@ -34,8 +35,8 @@ class Transfer(TypedDict, total=False):
 def merge(
     inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
 ) -> Result[Repair]:
-    with WordCountHosts(inventory) as cluster:
-        answer = repair_replicas(cluster, job, sources, targets, check=False)
+    with JobHosts(inventory) as cluster:
+        answer = repair_replicas(cluster, _stored_name(cluster, job), sources, targets, check=False)
     if job and not answer["jobs"]:
         raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
     lines = _between_lines(answer, sources, targets)
@@ -47,8 +48,13 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
     if path.is_dir() or not path.parent.is_dir():
         raise UsageError(f"--file {str(path)!r}: allowed is a file in a folder that exists")
     user_file.require_regular(path)
-    with _with_file(inventory, path) as cluster:
-        answer = cast(Transfer, state_file.export(cluster, source, path, job))
+    host = inventory.host(source)
+    with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
+        words = ("export", "--job", _stored_name(cluster, job), "--out", remote.path)
+        answer: Transfer = cluster.ask(host, *words, timeout=None)
+        if len(content := remote.get()) != answer["bytes"]:
+            raise HostError(source, f"sent {len(content)} bytes of a file of {answer['bytes']}")
+        user_file.write(path, content)
     jobs = ", ".join(answer["jobs"])
     lines = [f"{jobs}: {plural(answer['dots'], 'dot')} of {source} written to {path}"]
     if without := answer.get("without_deltas"):
@@ -62,21 +68,31 @@ def merge_file(
     if not path.is_file():
         raise UsageError(f"--import {str(path)!r}: no such file")
     with _with_file(inventory, path) as cluster:
-        results = state_file.merge_file(cluster, path, targets, job)
+        results = _import_file(cluster, path, targets, _stored_name(cluster, job))
     good = {n: result for n, result in results.items() if not isinstance(result, HostError)}
     errors = {n: result.reason for n, result in results.items() if isinstance(result, HostError)}
     for name, reason in errors.items():
         listener.warn(f"{name}: {reason}")
     by_target = good | {name: {"error": reason} for name, reason in errors.items()}
-    agreed, lines = not errors and state_file.agree(good), state_file.file_lines(path, good)
+    agreed, lines = not errors and _agree(good), _file_lines(path, good)
     answer = Transfer(file=str(path), agreed=agreed, targets=by_target)
     return Result(answer, lines, "" if agreed else "\n".join(lines), reasons(errors))
 
 
+def _stored_name(cluster: JobHosts, job: str) -> str:
+    """Return the name under which a job is stored. It has a number if the name was used before."""
+    if not job:
+        return job
+    from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
+
+    spec = finding.find(cluster, job)
+    return spec.name if spec else job  # a state file may have a job that the cluster lacks
+
+
 @contextmanager
-def _with_file(inventory: Inventory, path: Path) -> Iterator[WordCountHosts]:
+def _with_file(inventory: Inventory, path: Path) -> Iterator[JobHosts]:
     try:
-        with WordCountHosts(inventory) as cluster:
+        with JobHosts(inventory) as cluster:
             yield cluster
     except OSError as error:
         raise CommandError(f"{error.filename or path}: {error.strerror}") from error
@@ -99,4 +115,53 @@ def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str
         lines.append(f"{replicas} hold the same")
     elif not answer["unreachable"]:  # else nobody knows
         lines.append(f"{replicas} differ")
+    return lines
+
+
+def _import_file(
+    cluster: JobHosts, path: Path, targets: Sequence[str], job: str
+) -> dict[str, Answer | HostError]:
+    """Merge a file into the targets, each on its own host. Raises OSError if it cannot be read.
+
+    Returns by target {"jobs", "copied", "left", "digests": {job: digest}}, or its error.
+    """
+    content = path.read_bytes()  # read once, for all hosts
+
+    def merge_on(host: Host, target: str) -> Answer:
+        with host_file(cluster, host, "state") as remote:
+            remote.put(content)
+            words = ("import", "--job", job, "--file", remote.path, "--target", target)
+            answer = cluster.ask(host, *words, timeout=None)
+        return {"jobs": answer["jobs"], **answer["targets"][target]}
+
+    def merge(host: Host) -> Answer:
+        answer = merge_on(host, host.name)
+        for other in cluster.inventory.replicas:  # its archive may have the deltas for the rest
+            if answer["left"] and other != host:
+                with suppress(HostError):
+                    more = merge_on(other, host.name)
+                    answer = more | {"copied": answer["copied"] + more["copied"]}
+        return answer
+
+    return cluster.on_all(merge, [cluster.inventory.host(name) for name in targets])
+
+
+def _agree(answers: dict[str, Answer]) -> bool:
+    """Return True if all targets hold the same, and everything that is in the file."""
+    states = [answer["digests"] for answer in answers.values()]
+    whole = not any(answer["left"] for answer in answers.values())
+    return whole and all(state == states[0] for state in states)
+
+
+def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
+    """Describe the merge of a file, in lines of text."""
+    lines = []
+    for name, answer in answers.items():
+        left = f"; {plural(answer['left'], 'dot')} of the file could not be merged"
+        lines.append(
+            f"{name}: {', '.join(answer['jobs'])}: copied {plural(answer['copied'], 'dot')} from "
+            f"{path}{left if answer['left'] else ', nothing more of it is missing'}"
+        )
+    if not _agree(answers) and len(answers) > 1:
+        lines.append(f"{', '.join(answers)} differ; fab read-repair makes them equal")
     return lines

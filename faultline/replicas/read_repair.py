@@ -4,13 +4,11 @@ The controller picks a host that reaches all replicas and prints its answer. The
 on that host, in wc/replication/read_repair.py.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from typing import NotRequired, cast
 
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.formats import (
     columns,
@@ -47,7 +45,7 @@ def read_repair(
     check: bool,
 ) -> Result[Repair]:
     """Repair one job, or all if ``job`` is "". Sources and targets default to all replicas."""
-    with WordCountHosts(inventory) as cluster:
+    with JobHosts(inventory) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
 
@@ -61,12 +59,7 @@ def read_repair(
 
 
 def repair_replicas(
-    cluster: WordCountHosts,
-    job: str,
-    sources: Sequence[str],
-    targets: Sequence[str],
-    *,
-    check: bool,
+    cluster: JobHosts, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
 ) -> Repair:
     """Compare the replicas and copy missing dots. Raises HostError.
 

@@ -12,7 +12,7 @@ from faultline.faults.recorded_faults import history
 from faultline.runs import events
 from faultline.runs.events import Event
 from faultline.runs.seconds import Row, left, rows_since
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 
 #: Seconds after which a host that does not answer is left out.
@@ -68,7 +68,7 @@ class RunData:
         return sorted(during, key=lambda event: (event["at"], event["host"]))
 
 
-def ask(cluster: WordCountHosts, job: str, start: float) -> RunData:
+def ask(cluster: JobHosts, job: str, start: float) -> RunData:
     """Return the data of a run from all hosts that answer."""
     answers = cluster.on_all(lambda host: _ask(cluster, host, job, start))
     host_data = {name: answer for name, answer in answers.items() if isinstance(answer, _HostData)}
@@ -80,7 +80,7 @@ def ask(cluster: WordCountHosts, job: str, start: float) -> RunData:
     )
 
 
-def _ask(cluster: WordCountHosts, host: Host, job: str, start: float) -> _HostData:
+def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
     """Return the data of one host. Raises ConnectorError."""
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)

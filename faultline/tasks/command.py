@@ -9,7 +9,7 @@ Annotations are read, so these modules do not postpone them.
 import inspect
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import cached_property, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
@@ -72,19 +72,17 @@ class Reply:
 
 @dataclass
 class Command:
-    """A declared command. `own_process` and `no_cluster` set the fields of these names."""
+    """A declared command. `own_process` and `no_cluster` set the fields of these names.
+
+    An alias has the body of another command, and `preset` values for some of its options.
+    """
 
     body: Callable[..., AnyResult]
+    name: str
+    doc: str
+    preset: Options = field(default_factory=dict)
     own_process: bool = False
     no_cluster: bool = False
-
-    @property
-    def name(self) -> str:
-        return self.body.__name__.replace("_", "-")
-
-    @property
-    def doc(self) -> str:
-        return self.body.__doc__ or ""
 
     @cached_property
     def parameters(self) -> dict[str, inspect.Parameter]:
@@ -96,7 +94,7 @@ class Command:
                 default = False if kind.__origin__ is bool else None
                 by_name = inspect.Parameter.KEYWORD_ONLY
                 found.append(inspect.Parameter(name, by_name, default=default, annotation=kind))
-        return {parameter.name: parameter for parameter in found}
+        return {one.name: one for one in found if one.name not in self.preset}
 
     def checked(self, options: Options) -> Options:
         """Return the options that are set, with plain values. Raises UsageError."""
@@ -111,7 +109,7 @@ class Command:
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the body in this process, with options that are `checked`."""
-        return self.body(Commands(inventory, listener), **options)
+        return self.body(Commands(inventory, listener), **options, **self.preset)
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
         """Run the body in this process, for a program. Raises KeyboardInterrupt."""
@@ -131,7 +129,7 @@ class Command:
 
 def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concatenate[Any, P], A]:
     """Declare a command. In Python it returns the answer of its result, or raises Error."""
-    declared = Command(body)
+    declared = Command(body, body.__name__.replace("_", "-"), body.__doc__ or "")
 
     @wraps(body)
     def method(self: Commands, /, *values: P.args, **options: P.kwargs) -> A:
@@ -142,6 +140,25 @@ def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concaten
 
     method.command = declared  # type: ignore[attr-defined]
     return method
+
+
+def alias(method: F, name: str, *, process: str, example: str) -> F:
+    """Declare a short command that is exactly `method` with `--process PROCESS`."""
+    original: Command = method.command  # type: ignore[attr-defined]
+    description = inspect.cleandoc(original.doc).rpartition("Example:")[0]
+    heading = f"Alias for `{original.name} --process {process}`."
+    doc = f"{heading}\n\n{description}Example: fab {name} {example}"
+
+    @wraps(method)
+    def short(self: Commands, /, **options: Any) -> Any:
+        __tracebackhide__ = True
+        if "process" in options:
+            raise Error(f"{name} takes no process. Use {original.name} to choose one.")
+        return method(self, process=process, **options)
+
+    short.__name__, short.__doc__ = name.replace("-", "_"), doc
+    short.command = replace(original, name=name, doc=doc, preset={"process": process})  # type: ignore[attr-defined]
+    return cast(F, short)
 
 
 def own_process(method: F) -> F:

@@ -23,16 +23,12 @@ For = Annotated[
 
 
 class Targets(TypedDict, total=False):
-    """Options that select the Redis or driver of a host."""
+    """Options that select the hosts of a fault."""
 
     host: Annotated[Hosts, "hosts: h1,h2 (default: the first; all with --all or --random)"]
     random: Annotated[bool, "one matching target, chosen at random"]
     seed: Seed
     dry_run: DryRun
-
-
-class LastingTargets(Targets, total=False):
-    for_: For
 
 
 class WholeHosts(Targets, total=False):
@@ -41,20 +37,19 @@ class WholeHosts(Targets, total=False):
 
 class Workers(Targets, total=False):
     worker: Annotated[Number, "worker number (default: 0; all with --all or --random)"]
-    all: Annotated[bool, "all workers that match --host and --worker"]
+    all: Annotated[bool, "every process that matches the other options"]
 
 
 class LastingWorkers(Workers, total=False):
     for_: For
 
 
-class Process(Targets, total=False):
+class Process(Workers, total=False):
     process: Annotated[
         Text,
         "process name as in `fab status`: node, redis, worker-0 (default: your own program, if"
         " there is just one)",
     ]
-    all: Annotated[bool, "on all hosts that match"]
 
 
 class LastingProcess(Process, total=False):
@@ -67,15 +62,11 @@ Unmeasured = Annotated[bool, "do not measure the effect, which takes some second
 OnlyHosts = Annotated[Hosts, "only these hosts: h1,h2 (default: all that are affected)"]
 
 
-class Affected(TypedDict, total=False):
-    host: OnlyHosts
-    worker: Annotated[Number, "only this worker number (default: all that are affected)"]
-    all: Annotated[bool, "all that match (the default)"]
-
-
 class AffectedProcess(TypedDict, total=False):
     process: Annotated[Text, "only this process (default: all that are affected)"]
     host: OnlyHosts
+    worker: Annotated[Number, "only this worker number (default: all that are affected)"]
+    all: Annotated[bool, "all that match (the default)"]
 
 
 class Shape(TypedDict, total=False):

@@ -3,14 +3,12 @@
 from typing import TYPE_CHECKING, Annotated, Unpack
 
 from faultline.faults.options import FaultCall
-from faultline.tasks.command import Commands, command, own_process
+from faultline.tasks.command import Commands, alias, command, own_process
 from faultline.tasks.fault_options import (
-    Affected,
     AffectedProcess,
     Cpu,
     For,
     LastingProcess,
-    LastingTargets,
     LastingWorkers,
     OnlyHosts,
     Process,
@@ -19,7 +17,6 @@ from faultline.tasks.fault_options import (
     To,
     Unmeasured,
     WholeHosts,
-    Workers,
 )
 from faultline.tasks.lasting import lasting
 from faultline.tasks.options import DryRun, Duration, Names, Number, Text
@@ -53,18 +50,25 @@ class FaultCommands(Commands):
         for_: Annotated[
             Duration, "keep it down this long: 5 or 5s, 20m (default: it starts again at once)"
         ] = None,
+        primary: Annotated[
+            bool, "Redis only: kill the current primary (with replication = wait or raft)"
+        ] = False,
+        every: Annotated[
+            Duration, "Redis only: repeat at this interval until --for ends: 2 or 2s, 500ms, 1m"
+        ] = None,
+        off: Annotated[bool, "Redis only: stop the kills that --every started"] = False,
         **options: Unpack[Process],
-    ) -> "Result[Killed | KeptDown]":
+    ) -> "Result[Killed | KeptDown | Begun | Ended]":
         """Kill any process by SIGKILL; supervisord starts it again.
 
         With --for it stays down until the deadline, or until start.
 
         Example: fab kill --process node --host h2 --for 5
         """
-        from faultline.faults.kinds.kill import KILL, kill, kill_until_deadline
+        from faultline.faults.kinds.kill import kill
 
         request = FaultCall(self._open(), self._listener, for_=for_, **options)
-        return kill(request, KILL) if for_ is None else kill_until_deadline(request)
+        return kill(request, primary=primary, every=every, off=off)
 
     @lasting
     @own_process
@@ -76,9 +80,9 @@ class FaultCommands(Commands):
 
         Example: fab pause --process node --host h2 --for 20
         """
-        from faultline.faults.kinds.pause import PAUSE, pause
+        from faultline.faults.kinds.pause import pause
 
-        return pause(FaultCall(self._open(), self._listener, **options), PAUSE)
+        return pause(FaultCall(self._open(), self._listener, **options))
 
     @own_process
     @command
@@ -109,9 +113,9 @@ class FaultCommands(Commands):
 
         Example: fab slow --process node --cpu 10 --host h2
         """
-        from faultline.faults.kinds.slow import SLOW, slow
+        from faultline.faults.kinds.slow import slow
 
-        return slow(FaultCall(self._open(), self._listener, **options), SLOW, cpu, to, unmeasured)
+        return slow(FaultCall(self._open(), self._listener, **options), cpu, to, unmeasured)
 
     @own_process
     @command
@@ -135,9 +139,9 @@ class FaultCommands(Commands):
 
         Example: fab stop --process node --host h2 --for 20
         """
-        from faultline.faults.kinds.stop import STOP, stop
+        from faultline.faults.kinds.stop import stop
 
-        return stop(FaultCall(self._open(), self._listener, **options), STOP)
+        return stop(FaultCall(self._open(), self._listener, **options))
 
     @own_process
     @command
@@ -152,79 +156,15 @@ class FaultCommands(Commands):
 
         return end(FaultCall(self._open(), self._listener, **options), STOP, lasting_kill())
 
-    @lasting
-    @own_process
-    @command
-    def slow_worker(
-        self,
-        *,
-        cpu: Cpu = None,
-        to: To = None,
-        unmeasured: Unmeasured = False,
-        **options: Unpack[LastingWorkers],
-    ) -> "Result[Begun]":
-        """Limit a worker's CPU time, and measure the effect.
-
-        The limit outlives the worker's restarts. It ends at its deadline or by restore-worker.
-
-        Example: fab slow-worker --cpu 50 --host h1 --worker 0 --for 120
-        """
-        from faultline.faults.kinds.slow import SLOW_WORKER, slow
-
-        return slow(
-            FaultCall(self._open(), self._listener, **options), SLOW_WORKER, cpu, to, unmeasured
-        )
-
-    @own_process
-    @command
-    def restore_worker(self, **options: Unpack[Affected]) -> "Result[Ended]":
-        """Remove the CPU limits that slow-worker set.
-
-        Example: fab restore-worker --host h1 --worker 0
-        """
-        from faultline.faults.injection import end
-        from faultline.faults.kinds.slow import SLOW_WORKER
-
-        return end(FaultCall(self._open(), self._listener, **options), SLOW_WORKER)
-
-    @own_process
-    @command
-    def kill_worker(self, **options: Unpack[Workers]) -> "Result[Killed]":
-        """Kill a worker by SIGKILL; supervisord starts it again.
-
-        Another worker takes over its splits once their lease has expired.
-
-        Example: fab kill-worker --random --seed 7
-        """
-        from faultline.faults.kinds.kill import KILL_WORKER, kill
-
-        return kill(FaultCall(self._open(), self._listener, **options), KILL_WORKER)
-
-    @lasting
-    @own_process
-    @command
-    def pause_worker(self, **options: Unpack[LastingWorkers]) -> "Result[Begun]":
-        """Pause a worker by SIGSTOP until a deadline.
-
-        It resumes at the deadline or by resume-worker.
-
-        Example: fab pause-worker --host h1 --worker 0 --for 20
-        """
-        from faultline.faults.kinds.pause import PAUSE_WORKER, pause
-
-        return pause(FaultCall(self._open(), self._listener, **options), PAUSE_WORKER)
-
-    @own_process
-    @command
-    def resume_worker(self, **options: Unpack[Affected]) -> "Result[Ended]":
-        """Resume paused workers.
-
-        Example: fab resume-worker --host h1 --worker 0
-        """
-        from faultline.faults.injection import end
-        from faultline.faults.kinds.pause import PAUSE_WORKER
-
-        return end(FaultCall(self._open(), self._listener, **options), PAUSE_WORKER)
+    slow_worker = alias(slow, "slow-worker", process="worker", example="--cpu 50 --host h2")
+    restore_worker = alias(restore, "restore-worker", process="worker", example="--host h1")
+    kill_worker = alias(kill, "kill-worker", process="worker", example="--random --seed 7")
+    pause_worker = alias(pause, "pause-worker", process="worker", example="--worker 1 --for 20")
+    resume_worker = alias(resume, "resume-worker", process="worker", example="--worker 1")
+    kill_redis = alias(kill, "kill-redis", process="redis", example="--host h2 --every 2 --for 60")
+    stop_redis = alias(stop, "stop-redis", process="redis", example="--host h2 --for 30")
+    start_redis = alias(start, "start-redis", process="redis", example="--host h2")
+    kill_driver = alias(kill, "kill-driver", process="driver", example="--random --seed 7")
 
     @lasting
     @own_process
@@ -253,56 +193,6 @@ class FaultCommands(Commands):
         request = FaultCall(self._open(), self._listener, **options)
         return crash_worker(request, at=at, once=once, probability=probability, off=off)
 
-    @lasting
-    @own_process
-    @command
-    def kill_redis(
-        self,
-        *,
-        primary: Annotated[
-            bool, "the current primary (only with replication = wait or raft)"
-        ] = False,
-        every: Annotated[
-            Duration, "repeat at this interval until --for ends: 2 or 2s, 500ms, 1m"
-        ] = None,
-        off: Annotated[bool, "stop the kills started by --every"] = False,
-        **options: Unpack[LastingTargets],
-    ) -> "Result[Killed | Begun | Ended]":
-        """Kill a host's Redis by SIGKILL; it returns with its last save.
-
-        Example: fab kill-redis --host h2 --every 2 --for 60
-        """
-        from faultline.faults.kinds.kill import kill_redis
-
-        request = FaultCall(self._open(), self._listener, **options)
-        return kill_redis(request, primary=primary, every=every, off=off)
-
-    @lasting
-    @own_process
-    @command
-    def stop_redis(self, **options: Unpack[LastingTargets]) -> "Result[Begun]":
-        """Shut down a host's Redis until a deadline.
-
-        It starts again at the deadline or by start-redis.
-
-        Example: fab stop-redis --host h2 --for 30
-        """
-        from faultline.faults.kinds.stop import STOP_REDIS, stop
-
-        return stop(FaultCall(self._open(), self._listener, **options), STOP_REDIS)
-
-    @own_process
-    @command
-    def start_redis(self, *, host: OnlyHosts = None) -> "Result[Ended]":
-        """Start the Redis servers that stop-redis stopped.
-
-        Example: fab start-redis --host h2
-        """
-        from faultline.faults.injection import end
-        from faultline.faults.kinds.stop import STOP_REDIS
-
-        return end(FaultCall(self._open(), self._listener, host), STOP_REDIS)
-
     @own_process
     @command
     def wipe_redis(
@@ -317,19 +207,6 @@ class FaultCommands(Commands):
         from faultline.faults.kinds.wipe import wipe_redis
 
         return wipe_redis(FaultCall(self._open(), self._listener, **options), yes=yes)
-
-    @own_process
-    @command
-    def kill_driver(self, **options: Unpack[Targets]) -> "Result[Killed]":
-        """Kill a host's driver by SIGKILL; supervisord starts it again.
-
-        The new driver continues from the manifest on disk.
-
-        Example: fab kill-driver --random --seed 7
-        """
-        from faultline.faults.kinds.kill import KILL_DRIVER, kill
-
-        return kill(FaultCall(self._open(), self._listener, **options), KILL_DRIVER)
 
     @lasting
     @own_process

@@ -4,14 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
-from faultline.tasks.options import (
-    Duration,
-    Hosts,
-    Job,
-    Limit,
-    Number,
-    Text,
-)
+from faultline.tasks.options import Duration, Hosts, Job, Limit, Number, Text
 from provision.inventory import units
 from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces

@@ -5,15 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
-from faultline.tasks.options import (
-    File,
-    Hosts,
-    Job,
-    Number,
-    Several,
-    Text,
-    Value,
-)
+from faultline.tasks.options import File, Hosts, Job, Number, Several, Text, Value
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import listed
 from provision.named_inventory import named_host, named_hosts

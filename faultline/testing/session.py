@@ -129,9 +129,7 @@ def plain_errors() -> Iterator[None]:
 
 
 @contextmanager
-def session_cluster(
-    cluster_class: type[CoreCluster], path: Path | None
-) -> Iterator[SessionCluster]:
+def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[SessionCluster]:
     """Provision the cluster of an inventory, by default of the one that `fab` takes. Destroy it at
     the end, unless it was there before. Raises CommandError."""
     inventory = open_inventory(str(path) if path else None, reaches_hosts=False)
@@ -143,7 +141,7 @@ def session_cluster(
                 f"{inventory.path}: another pytest process uses its cluster. With pytest-xdist,"
                 " keep these tests in one process: pytest --dist loadgroup"
             ) from None
-        session = SessionCluster(cluster_class(inventory.path), inventory)
+        session = SessionCluster(factory(inventory.path), inventory)
         stays = _exists(session.cluster, inventory)
         kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         if kills:  # `timeout 600 pytest` sends it: end as after Ctrl-C

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.connect.contract import Connector, ConnectorError
 from provision.inventory.model import Host
 
@@ -35,7 +35,7 @@ class HostFile:
 
 
 @contextmanager
-def host_file(cluster: WordCountHosts, host: Host, purpose: str) -> Iterator[HostFile]:
+def host_file(cluster: JobHosts, host: Host, purpose: str) -> Iterator[HostFile]:
     """Yield a file at a path that nobody else uses; remove it at the end, also after a failure."""
     path = f"{cluster.inventory.folder(host)}/jobs/{purpose}-{secrets.token_hex(4)}.tmp"
     file = HostFile(cluster.connector(host), cluster.inventory.worker_user, path)

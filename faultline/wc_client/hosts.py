@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from faultline.wc_client import local_command
 from faultline.wc_client.local_command import NoServer
-from provision.connect.contract import CommandFailed, ConnectorError, missing_host
-from provision.connect.hosts import Hosts
+from provision.agent.protocol import OUTDATED
+from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
+from provision.connect.contract import CommandFailed, ConnectorError, run_as
+from provision.connect.hosts import Hosts, results_or_raise
 from provision.host.layout import FORMAT
 from provision.inventory.model import Host, Inventory
 from provision.named_inventory import require_counting
@@ -29,6 +31,8 @@ T = TypeVar("T")
 #: Timeout of an ordinary answer in seconds. Commands that may take long, such as a recount, have
 #: none.
 ANSWER_SECONDS = 120.0
+#: argparse's exit code. `python -m wc` exits with 1 after all other errors.
+UNKNOWN_COMMAND = 2
 
 
 class HostError(ConnectorError):
@@ -39,7 +43,7 @@ class HostError(ConnectorError):
         super().__init__(f"{host}: {self.reason}")
 
 
-class WordCountHosts(Hosts):
+class JobHosts(Hosts):
     """The hosts of a cluster, with methods that run `python -m wc` commands there.
 
     Raises UsageError if the cluster does not count, unless it `may_only_run`.
@@ -66,13 +70,8 @@ class WordCountHosts(Hosts):
             try:
                 result = local_command.run(self.inventory, connector, [*words], stdin, timeout)
             except NoServer:
-                result = connector.run(
-                    self._command(host, *words),
-                    user=self.inventory.worker_user,
-                    stdin=stdin,
-                    check=False,
-                    timeout=timeout,
-                )
+                command = self._command(host, *words)
+                result = connector.run(command, stdin=stdin, check=False, timeout=timeout)
         except ConnectorError as error:
             raise HostError(host.name, error) from error
         if result.exit_code != 0:
@@ -87,8 +86,7 @@ class WordCountHosts(Hosts):
             try:
                 yield from local_command.stream(self.inventory, connector, [*words])
             except NoServer:
-                command = self._command(host, *words)
-                yield from connector.stream(command, user=self.inventory.worker_user)
+                yield from connector.stream(self._command(host, *words))
 
         try:
             for line in lines():
@@ -118,6 +116,13 @@ class WordCountHosts(Hosts):
                 raise result
         return results
 
+    def ask_each(self, hosts: Iterable[Host], *words: str, **options: Any) -> dict[str, Any]:
+        """Return each host's answer or HostError, by name. Raises HostError if none answers."""
+        results = self.on_all(lambda host: self.ask(host, *words, **options), hosts)
+        if all(isinstance(result, HostError) for result in results.values()):
+            results_or_raise(results)
+        return results
+
     def origins(self, spec: JobSpec) -> list[Host]:
         """Return a job's origins, without hosts that were removed from the inventory."""
         by_name = {host.name: host for host in self.inventory.hosts}
@@ -138,17 +143,19 @@ class WordCountHosts(Hosts):
         folder = self.inventory.folder(host)
         program = [f"{folder}/env/bin/python", "-m", "wc", words[0]]
         line = shlex.join([*program, "--config", f"{folder}/etc/wc.json", *words[1:]])
-        return f"FAULTLINE_FORMAT={FORMAT} {line}"
+        user = self.inventory.worker_user
+        is_provisioned = f"[ -x {program[0]} ] && id {shlex.quote(user)} >/dev/null 2>&1"
+        failed = f"code=$?; {is_provisioned} || code={NO_PYTHON}; exit $code"
+        return f"FAULTLINE_FORMAT={FORMAT} {run_as(user)}{line} || {{ {failed}; }}"
 
 
 def failure_reason(stderr: str, exit_code: int) -> str:
     """Return why a program on a host failed, with the remedy if one is known."""
+    if exit_code == NO_PYTHON:
+        return NOT_PROVISIONED
+    if exit_code == UNKNOWN_COMMAND:
+        return OUTDATED
     text = stderr.strip()
-    if remedy := missing_host(text):
-        return remedy
-    if exit_code == 2 and text.startswith("usage: python -m wc"):
-        problem = text.splitlines()[-1].partition("error: ")[2].partition(" (choose from")[0]
-        return f"its version is not that of this controller ({problem}): run `fab provision`"
-    if text.startswith("Traceback"):
+    if text.startswith("Traceback"):  # only its last line is of use to people
         return text.splitlines()[-1]
     return text or f"exit code {exit_code} without a message"

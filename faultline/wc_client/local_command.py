@@ -59,9 +59,8 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
             yield last
         code, reason = _end(server)
         if code != 0:
-            raise CommandFailed(
-                connector.host.name, ShellResult(words[0], code, "", reason or last)
-            )
+            result = ShellResult(words[0], code, "", reason or last)
+            raise CommandFailed(connector.host.name, result)
 
 
 @contextmanager

@@ -1,28 +1,28 @@
-"""`python -m faults.host`, which the controller runs on a target as root (verbs.py)."""
+"""`python -m provision.agent FOLDER`: read one request from standard input, and print the reply.
 
-from __future__ import annotations
+A request that returns an iterator gets one reply per item. After an error the exit code is 1, and
+the message also goes to standard error, for the shell scripts of `provision` and `destroy`.
+"""
 
-import os
+import json
 import sys
+from collections.abc import Iterator
+
+from provision.agent.protocol import RequestError, decode
 
 
-def main(arguments: list[str]) -> int:
-    match arguments:
-        # A host seldom has faults; without them, the slow import of their reader is not needed.
-        case ["list", "--data", data] if not _files(os.path.join(data, "run", "faults")):
-            print("[]")
-            return 0
-    from . import verbs  # noqa: PLC0415
-
-    return verbs.main(arguments)
-
-
-def _files(folder: str) -> list[str]:
+def main(folder: str) -> None:
     try:
-        return os.listdir(folder)
-    except FileNotFoundError:
-        return []
+        result = decode(json.load(sys.stdin)).run(folder)
+        for item in result if isinstance(result, Iterator) else [result]:
+            print(json.dumps({"result": item}), flush=True)
+    except Exception as error:
+        kind = error.kind if isinstance(error, RequestError) else "failed"
+        message = str(error) if isinstance(error, RequestError | OSError) else repr(error)
+        print(json.dumps({"error": {"kind": kind, "message": message}}), flush=True)
+        print(message, file=sys.stderr)
+        sys.exit(1)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    main(sys.argv[1])

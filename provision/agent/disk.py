@@ -1,38 +1,43 @@
-"""A host's own disk: an ext4 image on a loop device, with the host's data. Runs as root.
+"""A host's own disk: an ext4 image on a loop device, with the host's data.
 
-    python -m faults.host.disk VERB FOLDER [BYTES]
-
-    make BYTES    check that the data fit; make and mount an image, unless there is one
-    mount         mount the image
-    check         fail unless it is mounted, and has all data
-    move BYTES    move the data to an image of this size; with 0 back to the machine's disk
-    remove        unmount the image, and wait until its device is free
-
-FOLDER/disk.img is mounted at FOLDER/disk, and each folder of DATA is a link to there. So while it
-is not mounted, no program can start without its data. Each verb may be killed and repeated: a
+FOLDER/disk.img is mounted at FOLDER/disk, and each folder in ON_DISK links there. So while it
+is not mounted, no program can start without its data. Each step may be killed and repeated: a
 folder's data are in the image unless FOLDER has a real folder of that name.
-
-This file needs no other, because `provision` and `destroy` send its text to hosts.
 """
-
-from __future__ import annotations
 
 import fcntl
 import os
 import shutil
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
+from typing import Literal
 
-DATA = ("redis", "sentinel", "jobs", "programs")
+from provision.agent import commands
+from provision.agent.files import sync
+from provision.agent.layout import ON_DISK
+from provision.agent.protocol import Request
+
 #: `discard` keeps the image sparse. `noinit_itable` keeps the kernel from writing it by itself.
 OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"
 #: The share of a new image that data may take; ext4 needs some for itself.
 ROOM = 0.8
 RELEASE_SECONDS = 30.0
+#: Copying data may take any time, and a program that outlives us must keep the disk's lock.
+run = partial(commands.run, limited=False, close_fds=False)
+
+
+class ManageDisk(Request[None]):
+    """Call a method of `Disk`. `make` and `move` take a `size` in bytes."""
+
+    step: Literal["check", "make", "mount", "move", "remove"]
+    size: int | None = None
+
+    def run(self, folder: str) -> None:
+        with (disk := Disk(folder)).lock():
+            getattr(disk, self.step)(*[] if self.size is None else [self.size])
 
 
 class Disk:
@@ -64,11 +69,13 @@ class Disk:
         return device
 
     def check(self) -> None:
-        if not (self.device() and all((self.folder / name).is_symlink() for name in DATA)):
+        """Fail unless the image is mounted and holds all data."""
+        if not (self.device() and all((self.folder / name).is_symlink() for name in ON_DISK)):
             raise OSError("its data are not on a disk of its own: fab provision")
 
     def make(self, size: int) -> None:
-        there = [f"{self.folder / name}/" for name in DATA if (self.folder / name).exists()]
+        """Check that the data would fit. Create and mount an image, unless there is one."""
+        there = [f"{self.folder / name}/" for name in ON_DISK if (self.folder / name).exists()]
         used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
         if self._size() != size and used > size * ROOM:
             raise OSError(
@@ -97,7 +104,7 @@ class Disk:
 
     def mount(self) -> None:
         self._attach()
-        for name in DATA:
+        for name in ON_DISK:
             if not os.path.lexists(self.folder / name):
                 (self.point / name).mkdir(exist_ok=True)
                 (self.folder / name).symlink_to(f"{self.point.name}/{name}")
@@ -110,7 +117,7 @@ class Disk:
             self.point.rmdir()
 
     def move(self, size: int) -> None:
-        """No program of the host may run."""
+        """Move the data to an image of this size, or off the image for 0. No program may run."""
         self.folder.chmod(0o700)  # no other user may put links in the way of root's copies
         try:
             if self._exists() and self._size() != size:
@@ -122,6 +129,7 @@ class Disk:
             self.folder.chmod(0o755)
 
     def remove(self) -> None:
+        """Unmount the image, and wait until its device is free."""
         self.unmount()
         deadline = time.monotonic() + RELEASE_SECONDS
         while used := [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]:
@@ -133,7 +141,7 @@ class Disk:
         self.mount()
         self._clear(self._aside)
         self._aside.mkdir()
-        for path in (self.folder / name for name in DATA):
+        for path in (self.folder / name for name in ON_DISK):
             if not path.is_symlink():
                 self._copy(path, self.point / path.name)
                 path.rename(self._aside / path.name)
@@ -144,7 +152,7 @@ class Disk:
 
     def _move_out(self) -> None:
         self.mount()
-        for path in (self.folder / name for name in DATA):
+        for path in (self.folder / name for name in ON_DISK):
             if path.is_symlink():
                 self._copy(self.point / path.name, self._aside)
                 path.unlink()
@@ -186,16 +194,6 @@ class Disk:
         return False
 
 
-def run(*words: str | Path) -> str:
-    """Return a program's output. Raises OSError with its message."""
-    done = subprocess.run(
-        words, capture_output=True, text=True, errors="replace", check=False, close_fds=False
-    )
-    if done.returncode:
-        raise OSError(done.stderr.strip()[:500] or f"{words[0]}: exit code {done.returncode}")
-    return done.stdout
-
-
 @contextmanager
 def opened(path: Path) -> Iterator[int]:
     descriptor = os.open(path, os.O_RDONLY)
@@ -203,17 +201,3 @@ def opened(path: Path) -> Iterator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
-
-
-def sync(path: Path) -> None:
-    with opened(path) as descriptor:
-        os.fsync(descriptor)
-
-
-if __name__ == "__main__":
-    verb, data, *sizes = sys.argv[1:]
-    try:
-        with (disk := Disk(data)).lock():
-            getattr(disk, verb)(*map(int, sizes))
-    except OSError as error:
-        sys.exit(str(error))

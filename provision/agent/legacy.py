@@ -1,103 +1,129 @@
-"""The program that the controller runs on a target, as root. It prints a JSON object or list.
+"""The `python -m faults.host...` commands of earlier versions, in terms of today's requests.
 
-    python -m faults.host begin --data FOLDER     # the order as JSON on standard input
-    python -m faults.host list --data FOLDER [--stale]
-    python -m faults.host heal --data FOLDER ID... | --all
-    python -m faults.host sweep --data FOLDER     # heal faults whose timer is dead
-    python -m faults.host history --data FOLDER --since SECONDS   # since the epoch
-    python -m faults.host note --data FOLDER FAULT TARGET TEXT SECONDS    # one over at once
-    python -m faults.host identify PID            # prints PID START
-    python -m faults.host identify NAME --data FOLDER     # the same, of a supervised program
-    python -m faults.host family PID              # PID START NAME of all processes of its program
-    python -m faults.host signal STOP|CONT|KILL PID START [--group]
-
-Signalling a process that is gone does nothing, except that STOP and KILL fail. With --group all
-processes of its program get the signal (family.py).
-Exit codes: 0 done, 1 a command of the fault failed, 2 wrong usage.
+Hosts still provide them (provision/build/wheels.py), because the timers and records of faults that
+were started before an upgrade call them. Nothing in this version does.
 """
 
-from __future__ import annotations
-
 import json
-import signal
+import os
+import runpy
 import sys
+from collections.abc import Sequence
+from typing import Any
 
-from . import engine, family, history, processes
-from .engine import FaultCommandError, FaultRequest
+from cgroups import processes
+from provision.agent import commands
+from provision.agent.disk import Disk, ManageDisk
+from provision.agent.faults import full_disk, nfqueue, power, process
+from provision.agent.faults.engine import EndFaults, ListFaults, StartFault
+from provision.agent.faults.fault import Fault
+from provision.agent.probe import MeasureRoundTrips, Probe, describe
+from provision.agent.programs import lifecycle, process_tree
+from provision.agent.programs.ready import AwaitReady
+from provision.agent.records import history
+from provision.agent.records.records import Record, Records
 
 
-def main(arguments: list[str]) -> int:
+class ShellFault(Fault):
+    """A fault as three shell commands. The output of `look` is the others' $FAULT_BEFORE."""
+
+    look: str = ":"
+    do: str = ":"
+    undo: str = ":"
+    ports: Sequence[int] = ()
+
+    def prepare(self, folder: str) -> str:
+        return _shell(self.look, "").strip()
+
+    def inject(self, folder: str, record: Record) -> None:
+        _shell(self.do, record.before)
+
+    def heal(self, folder: str, record: Record) -> None:
+        _shell(self.undo, record.before)
+
+
+def _shell(command: str, before: str) -> str:
+    return commands.run("sh", "-c", command, cwd="/", env={**os.environ, "FAULT_BEFORE": before})
+
+
+def main(module: str) -> None:
+    """Run the command line of `python -m faults.host.MODULE`."""
+    if name := {"reaper": "reaper", "prepare": "prepare", "view": "isolation"}.get(module):
+        runpy.run_module(f"provision.agent.programs.{name}", run_name="__main__")
+        return
     try:
-        return run(arguments)
-    except TimeoutError as error:
-        sys.exit(str(error))  # a second try would only wait again (own_modules.py)
-    except (FaultCommandError, OSError) as error:
-        sys.stderr.write(f"{error}\n")
-        return 1
+        result = _run(sys.argv[1:] if module == "__main__" else [module, *sys.argv[1:]])
+    except OSError as error:
+        sys.exit(str(error))
+    if result is not None:
+        print(result if isinstance(result, str) else json.dumps(result))
+    sys.exit(1 if module == "ready" and result else 0)
 
 
-def run(arguments: list[str]) -> int:  # noqa: PLR0911, PLR0912 - one for a verb
-    match arguments:
+def _run(words: list[Any]) -> Any:
+    match words:
         case ["begin", "--data", data]:
-            return begin(data)
-        case ["identify", pid]:
-            print(pid, processes.state(int(pid))[1])
-            return 0
-        case ["identify", name, "--data", data]:
-            from . import supervised  # noqa: PLC0415 - few verbs need the slow import of sockets
-
-            pid = str(supervised.process(data, name))
-            print(pid, processes.state(int(pid))[1])
-            return 0
-        case ["family", pid]:
-            return print_family(pid)
-        case ["signal", ("STOP" | "CONT" | "KILL") as name, pid, start, *rest] if rest in (
-            [],
-            ["--group"],
-        ):
-            return send(signal.Signals[f"SIG{name}"], int(pid), int(start), bool(rest))
-        case ["list", "--data", data, *rest] if rest in ([], ["--stale"]):
-            faults = engine.listing(engine.records_of(data))
-            print(json.dumps([fault for fault in faults if fault["stale"] or not rest]))
-            return 0
+            order = json.load(sys.stdin)
+            fault = ShellFault(look=order["before"], do=order["apply"], undo=order["heal"])
+            order |= {"kind": order["fault"], "fault": fault}
+            return {"id": order["id"], "before": StartFault(**order).run(data)}
+        case ["list", "--data", data, *stale]:
+            return [f | {"heal": ""} for f in ListFaults().run(data) if f["stale"] or not stale]
+        case [("heal" | "sweep") as verb, "--data", data, *ids]:
+            if verb == "sweep":
+                ids = [one["id"] for one in ListFaults().run(data) if one["stale"]]
+            ended = EndFaults(ids=None if ids == ["--all"] else ids).run(data)["ended"]
+            return {"healed": [one["id"] for one in ended], "failed": {}}
         case ["history", "--data", data, "--since", since]:
-            lines = history.read(engine.records_of(data).folder)
-            print(json.dumps(history.since(lines, float(since))))
-            return 0
-        case ["note", "--data", data, fault, target, text, time]:
-            history.add_moment(engine.records_of(data).folder, fault, target, text, float(time))
-            return 0
-        case ["sweep", "--data", data]:
-            records = engine.records_of(data)
-            answer = engine.heal(records, lambda record: engine.is_stale(records, record))
-        case ["heal", "--data", data, "--all"]:
-            answer = engine.heal(engine.records_of(data), lambda _: True)
-        case ["heal", "--data", data, *ids] if ids:
-            answer = engine.heal(engine.records_of(data), engine.choose(ids))
+            return history.since(history.read(Records(data).folder), float(since))
+        case ["note", "--data", data, fault, target, text, at]:
+            names = {"id": f"{fault}-{target}-{at}", "fault": fault, "target": target, "text": text}
+            history.add(Records(data).folder, names | dict.fromkeys(("began", "ended"), float(at)))
+        case ["identify", pid]:
+            return f"{pid} {processes.look(int(pid)).start}"
+        case ["identify", name, "--data", data]:
+            return "{} {}".format(*process.identify(data, name))
+        case ["family", pid]:
+            members = process_tree.of(processes.look(int(pid)), with_children=True).members()
+            return "\n".join(f"{one.pid} {one.start} {one.name}" for one in members)
+        case ["signal", ("STOP" | "CONT" | "KILL") as name, pid, start, *group]:
+            main = processes.find(int(pid), int(start))
+            if name == "CONT":
+                process_tree.of(main, with_children=bool(group)).resume()
+            elif not main.is_alive:
+                raise OSError(f"Process {pid} exited before it could be signalled. Try again.")
+            elif name == "STOP":
+                process_tree.of(main, with_children=bool(group)).pause()
+            else:
+                process_tree.kill_program(main, with_children=bool(group))
+        case ["probe", seconds, *targets]:
+            cuts = targets.pop() if targets[-1].startswith("/") else ""
+            errors = Probe(targets=targets, seconds=float(seconds), cuts=cuts).run("")
+            return {target: describe(error) for target, error in errors.items()}
+        case ["round_trip", seconds, *targets]:
+            return MeasureRoundTrips(targets=targets, seconds=float(seconds)).run("")
+        case ["ready", seconds, data, *checks]:
+            by_name = dict(check.partition("=")[::2] for check in checks)
+            request = AwaitReady(checks=by_name, seconds=float(seconds))
+            return {name: why["reason"] for name, why in request.run(data).items()}
+        case ["delay", _, *numbers]:
+            return "{1} {0}".format(*nfqueue.start(*map(float, numbers)))
+        case ["power", "cut", data]:
+            return list(power.FinishPowerCut().run(data).values())
+        case ["power", "freeze", data, moment]:
+            power.freeze(data, float(moment))
+        case ["power", "on", data, *_]:
+            power.power_on(data, [r.id for r in Records(data).all() if r.fault == "power-cut"])
+        case ["filler", verb, data]:
+            with (disk := Disk(data)).lock():
+                {"fill": full_disk.fill, "remove": full_disk.remove}[verb](disk)
+        case ["disk", step, data, *sizes]:
+            ManageDisk(step=step, size=int(sizes[0]) if sizes else None).run(data)
+        case ["halt", data, name, *options]:
+            lifecycle.stop(data, [name], kill="--kill" in options)
+        case ["restart", data, *names]:
+            programs = [name for name in names if name != "--empty"]
+            lifecycle.RestartPrograms(names=programs, empty="--empty" in names).run(data)
         case _:
-            sys.stderr.write(__doc__ or "")
-            return 2
-    print(json.dumps(answer))
-    for fault, reason in answer["failed"].items():
-        sys.stderr.write(f"{fault}: {reason}\n")
-    return 1 if answer["failed"] else 0
-
-
-def begin(data: str) -> int:
-    order, records = FaultRequest(**json.load(sys.stdin)), engine.records_of(data)
-    before = engine.begin(records, order).before if order.seconds else engine.once(records, order)
-    print(json.dumps({"id": order.id, "before": before}))
-    return 0
-
-
-def print_family(pid: str) -> int:
-    for member in family.of(process).members() if (process := family.look(pid)) else ():
-        print(member.pid, member.start, " ".join(member.name.split()))
-    return 0
-
-
-def send(number: signal.Signals, pid: int, start: int, to_all: bool) -> int:
-    if (family if to_all else processes).send(number, pid, start) or number == signal.SIGCONT:
-        return 0
-    sys.stderr.write(f"process {pid} ended before it could be signalled: run it again\n")
-    return 1
+            sys.exit(2)
+    return None

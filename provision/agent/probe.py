@@ -1,25 +1,48 @@
-"""Test connections from this host: `python -m faults.host.probe SECONDS ADDRESS:PORT...`.
-
-The workers' user runs it, so that the same firewall rules apply. It prints one JSON object: by
-address, "" for a connection, or the reason why there is none. It tries all at once, for at most
-SECONDS, and sends nothing. A host without a firewall passes its folder of cuts as the last word:
-as in its clients, connections that are listed there fail.
-"""
-
-from __future__ import annotations
+"""Test which addresses this host can connect to, and how long that takes."""
 
 import errno
-import json
 import os
 import selectors
 import socket
-import sys
 import time
+from collections.abc import Sequence
+
+from provision.agent import users
+from provision.agent.protocol import Request
+
+#: Handshakes for each round trip, and the seconds between their starts. They may overlap.
+TRIES, PAUSE_SECONDS = 7, 0.02
 
 
-def probe(targets: list[str], seconds: float, cuts: str = "") -> dict[str, str]:
-    """Connect to each ADDRESS:PORT. Return "" for each success, else the reason."""
-    reasons: dict[str, str] = {}
+class Probe(Request[dict[str, str]]):
+    """Connect to all `targets` (ADDRESS:PORT) at once, for at most `seconds`, and send nothing.
+
+    Return "" for each that accepts, and otherwise the name of the error, such as "ECONNREFUSED".
+    The workers' `user` connects, so that the same firewall rules apply. A host without a firewall
+    lists its cut connections in the folder `cuts`.
+    """
+
+    targets: Sequence[str]
+    seconds: float
+    user: str = "root"
+    cuts: str = ""
+
+    def run(self, folder: str) -> dict[str, str]:
+        with users.acting_as(*users.ids(self.user)):
+            codes = _connect(self.targets, self.seconds, self.cuts)
+        return {to: errno.errorcode.get(codes.get(to, errno.ETIMEDOUT), "") for to in self.targets}
+
+
+def describe(error: str) -> str:
+    """Return the text for an error's name."""
+    if error == "ETIMEDOUT":
+        return "no answer"
+    return os.strerror(getattr(errno, error)) if hasattr(errno, error) else error
+
+
+def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int]:
+    """Return 0 or an error number for each target that answers in time."""
+    codes: dict[str, int] = {}
     waiting = selectors.DefaultSelector()
     cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}
     for target in (target for target in targets if target not in cut):
@@ -30,7 +53,7 @@ def probe(targets: list[str], seconds: float, cuts: str = "") -> dict[str, str]:
         if code in (0, errno.EINPROGRESS):
             waiting.register(connection, selectors.EVENT_WRITE, target)
         else:
-            reasons[target] = os.strerror(code)
+            codes[target] = code
             connection.close()
     end = time.monotonic() + seconds
     has_ended = False
@@ -39,14 +62,35 @@ def probe(targets: list[str], seconds: float, cuts: str = "") -> dict[str, str]:
         has_ended = (remaining := end - time.monotonic()) <= 0
         for key, _ in waiting.select(max(0.0, remaining)):
             assert isinstance(key.fileobj, socket.socket)  # noqa: S101 - as registered
-            code = key.fileobj.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-            reasons[key.data] = os.strerror(code) if code else ""
+            codes[key.data] = key.fileobj.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             waiting.unregister(key.fileobj)
             key.fileobj.close()
-    silent = f"no answer in {seconds:g} s"
-    return {target: reasons.get(target, silent) for target in targets}
+    return codes
 
 
-if __name__ == "__main__":
-    folder = sys.argv.pop() if sys.argv[-1].startswith("/") else ""
-    print(json.dumps(probe(sys.argv[2:], float(sys.argv[1]), folder)))
+class MeasureRoundTrips(Request[dict[str, float | None]]):
+    """Time TCP handshakes with each ADDRESS:PORT. A refusal takes one round trip too.
+
+    Return the median in ms, or None for a target that does not answer within `seconds`.
+    """
+
+    targets: Sequence[str]
+    seconds: float
+
+    def run(self, folder: str) -> dict[str, float | None]:
+        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - a probe needs neither
+        from statistics import median  # noqa: PLC0415
+
+        with ThreadPoolExecutor(TRIES * len(self.targets)) as pool:
+            tries = {to: pool.map(self._time, [to] * TRIES, range(TRIES)) for to in self.targets}
+        answered = {to: list(filter(None, times)) for to, times in tries.items()}
+        return {to: round(1000 * median(ts), 2) if ts else None for to, ts in answered.items()}
+
+    def _time(self, target: str, number: int) -> float | None:
+        time.sleep(PAUSE_SECONDS * (number + 1))
+        address, _, port = target.rpartition(":")
+        with socket.socket() as connection:
+            connection.settimeout(self.seconds)
+            began = time.monotonic()
+            code = connection.connect_ex((address.encode(), int(port)))
+            return time.monotonic() - began if code in (0, errno.ECONNREFUSED) else None

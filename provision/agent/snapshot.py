@@ -1,35 +1,31 @@
-"""The program that prints a host's snapshot as a line of JSON, for `status` and the dashboard.
+"""Take snapshots of this host, for `fab status` and the dashboard.
 
-    python -I -c SOURCE REQUEST
-
-The controller sends this source (observe/status/snapshot.py), so hosts of an earlier version can
-run it. It runs as root, and connects to Redis and to other hosts as the workers' user, to whom the
-rules of cut links apply.
+This is the only part of the agent that uses the host's other packages. It imports them late,
+because the controller imports this module too, and hosts of earlier versions lack some of them.
 """
+
+from __future__ import annotations
 
 import json
 import os
-import pwd
 import sys
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from http.client import HTTPException
-from importlib import import_module
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
-from xmlrpc.client import Error, ServerProxy
+from typing import TYPE_CHECKING, Any, cast
 
-import psutil
-from faults.host import engine, history  # type: ignore[import-not-found]
-from faults.host.probe import probe  # type: ignore[import-not-found]
-from supervisor.xmlrpc import SupervisorTransport  # type: ignore[import-untyped]
+from provision.agent import users
+from provision.agent.faults.engine import ListFaults
+from provision.agent.probe import Probe
+from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs.ready import AwaitReady
+from provision.agent.protocol import Request
+from provision.agent.records import history
+from provision.agent.records.records import Records
 
-from wc.cli import fork_client
-from wc.core.versions import controller_mismatch
-
-if TYPE_CHECKING:  # a host of an earlier version lacks it
+if TYPE_CHECKING:
     from wc.core.records import HostState, JobFacts, Snapshot
 
 #: Least time between two readings of a running job, and the age of the oldest fault that is told.
@@ -40,38 +36,47 @@ MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
 STARTS = 100_000
 
 
-class Request(NamedTuple):
-    """``targets``: each ADDRESS:PORT to probe. ``checks``: those of provision/agent/programs/ready.py.
-    ``every``: seconds between two snapshots, or 0 for a single one."""
+class TakeSnapshots(Request[Any]):
+    """Yield a snapshot `every` so many seconds, or a single one for 0.
 
-    folder: str
-    user: str
+    It describes the named `job`, or the latest for "". `format` is the controller's version of the
+    word count's commands (wc/core/versions.py).
+    """
+
     counting: bool
+    format: int
     job: str
-    targets: list[str]
-    cuts: list[str]
-    probe_seconds: float
-    checks: list[str]
+    probe: Probe
+    ready: AwaitReady
     every: float
+
+    def run(self, folder: str) -> Iterator[Snapshot]:
+        os.environ["FAULTLINE_FORMAT"] = str(self.format)
+        observer = Observer(self, folder)
+        yield observer.snapshot()
+        while self.every:
+            time.sleep(self.every - time.time() % self.every)  # in step with the other hosts
+            yield observer.snapshot()
+
+    def timeout(self) -> float:
+        return 120
 
 
 class Observer:
-    def __init__(self, request: Request) -> None:
-        self._request, self._folder = request, Path(request.folder)
-        # "root" is a cluster's only user, who may be any.
-        account = pwd.getpwnam(request.user) if request.user != "root" else None
-        self._uid, self._gid = account[2:4] if account else (os.getuid(), os.getgid())
+    def __init__(self, request: TakeSnapshots, folder: str) -> None:
+        self._request, self._folder = request, Path(folder)
+        # The rules that cut links apply to the workers' user, so Redis is read as that user.
+        self._worker = users.ids(request.probe.user)
         self._read = {log: log.stat().st_size for log in self._logs()}
         # Read supervisord's log from its beginning, to count all restarts.
         self._read[self._folder / "log/supervisord.log"] = 0
         self._starts: deque[str] = deque(maxlen=STARTS)
         self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
 
-    def snapshot(self) -> "Snapshot":
+    def snapshot(self) -> Snapshot:
         request, processes, state = self._request, self._processes(), self._state()
         again_at = time.time() + BETWEEN_SECONDS
-        with self._as_worker():
-            reaches = probe(request.targets, request.probe_seconds, *request.cuts)
+        reaches = request.probe.run(folder := str(self._folder))
         if (earlier := state["job"]) and not earlier["published"]:
             # Hosts are not read at the same moment. A split is missing on a replica only if its
             # later reading lacks what the earlier one of another has.
@@ -81,15 +86,16 @@ class Observer:
             processes, state = self._processes(), self._state()
             if state["job"] and state["job"]["name"] == earlier["name"]:
                 state["job"]["earlier_dots"] = earlier.get("dots", {})
-        records, log = engine.records_of(request.folder), self._log()
-        with self._as_worker():
+        records, log = Records(folder), self._log()
+        not_ready = request.ready.run(folder) if processes else {}
+        with users.acting_as(*self._worker):
             work, row = self._work(), self._row(state["job"])
         return {
             "at": time.time(),
             "processes": processes,
             "starts": list(self._starts),
-            "not_ready": self._not_ready() if processes else {},
-            "faults": engine.listing(records),
+            "not_ready": {name: why["reason"] for name, why in not_ready.items()},
+            "faults": [dict(fault) for fault in ListFaults().run(folder)],
             "past_faults": history.since(history.read(records.folder), time.time() - PAST_SECONDS),
             "reaches": reaches,
             "state": state,
@@ -98,31 +104,20 @@ class Observer:
             "log": log,
         }
 
-    @contextmanager
-    def _as_worker(self) -> Iterator[None]:
-        os.setegid(self._gid)
-        os.seteuid(self._uid)
-        try:
-            yield
-        finally:
-            os.seteuid(os.getuid())
-            os.setegid(os.getgid())
-
     def _processes(self) -> list[dict[str, Any]]:
         """Return supervisord's records, each with its "usage"; [] while it does not answer."""
-        transport = SupervisorTransport(serverurl=f"unix://{self._folder}/run/supervisor.sock")
         try:
-            with ServerProxy("http://supervisor", transport) as server:
-                infos: Any = server.supervisor.getAllProcessInfo()
-        except (OSError, Error, HTTPException):
+            infos = supervisord.programs(str(self._folder))
+        except OSError:
             return []
-        with suppress(ImportError):  # a host of an earlier version has no reapers
-            for info in infos:
-                info["pid"] = import_module("faults.host.family").main_process(info["pid"])
+        for info in infos:
+            info["pid"] = process_tree.main_process(info["pid"]).pid
         return [info | {"usage": self._usage(info["pid"])} for info in infos]
 
     def _usage(self, pid: int) -> dict[str, float | None]:
         """Return a process' resident bytes, and percent of one core since the last reading."""
+        import psutil
+
         try:
             process = psutil.Process(pid)
             seconds, memory = sum(process.cpu_times()[:2]), process.memory_info().rss
@@ -133,30 +128,36 @@ class Observer:
         cpu = round(100 * (seconds - before[1]) / (now - before[0]), 1) if before else None
         return {"cpu": cpu, "cpu_seconds": round(seconds, 2), "memory": memory}
 
-    def _state(self) -> "HostState":
+    def _state(self) -> HostState:
         if not self._request.counting:
             return {"reachable": False, "job": None}
         path = self._folder / "etc/wc.json"
         try:
+            from wc.core.versions import controller_mismatch
+
             if mismatch := controller_mismatch():
                 raise ValueError(mismatch)
-            with self._as_worker():
+            with users.acting_as(*self._worker):
                 # The fork server saves the import of Redis' client, which pays only if repeated.
                 if not self._request.every and (line := self._ask_fork_server(path)):
                     return cast("HostState", json.loads(line))
-                config = import_module("wc.core.config").load(path)
-                status = import_module("wc.cli.host_status").status
-                with closing(import_module("wc.backends.modes").own_replica(config)) as replica:
-                    return cast("HostState", status(config, replica, self._request.job))
+                from wc.backends.modes import own_replica
+                from wc.cli.host_status import status
+                from wc.core.config import load
+
+                with closing(own_replica(config := load(path))) as replica:
+                    return status(config, replica, self._request.job)
         except Exception as error:  # still show the host's processes: they tell what is wrong
             return {"reachable": False, "error": str(error), "job": None}
 
     def _ask_fork_server(self, config: Path) -> bytes:
         """Return its answer; b"" if there is none."""
+        from wc.cli import fork_client
+
         if not hasattr(fork_client, "begin"):  # an earlier version
             return b""
         words = ["state", "--config", str(config), "--job", self._request.job]
-        identity = fork_client.identity(self._uid, sys.prefix)
+        identity = fork_client.identity(self._worker[0], sys.prefix)
         reading, writing = os.pipe()
         with open(reading, "rb") as answer:
             with open(writing, "wb"), open(os.devnull, "r+b") as null:
@@ -166,23 +167,15 @@ class Observer:
             with server:
                 return answer.readline()
 
-    def _not_ready(self) -> dict[str, str]:
-        reasons: dict[str, str] = {}
-        for check in self._request.checks:
-            try:
-                reason = import_module("faults.host.ready").reason(self._request.folder, check)
-            except ImportError:
-                reason = "needs a newer host: fab provision"
-            reasons |= {check.partition("=")[0]: reason} if reason else {}
-        return reasons
-
     def _work(self) -> dict[str, Any] | None:
         """Return the workers' logs; None on a host of an earlier version, which keeps none."""
         with suppress(ImportError):
-            return dict(import_module("wc.core.work_log").read(self._folder / "jobs"))
+            from wc.core import work_log
+
+            return dict(work_log.read(self._folder / "jobs"))
         return None
 
-    def _row(self, job: "JobFacts | None") -> dict[str, Any]:
+    def _row(self, job: JobFacts | None) -> dict[str, Any]:
         """Return the driver's latest measurement of a job (wc/stream/recorder.py), or {}."""
         if job is None or job["published"]:
             return {}
@@ -211,17 +204,3 @@ class Observer:
                     self._starts.extend(line for line in new if any(mark in line for mark in MARKS))
                 lines += [f"{path.stem}: {line}" for line in new[-LOG_LINES:] if line]
         return lines[-LOG_LINES:]
-
-
-def main() -> None:
-    request = Request(**json.loads(sys.argv[1]))
-    observer = Observer(request)
-    while True:
-        print(json.dumps(observer.snapshot()), flush=True)
-        if not request.every:
-            return
-        time.sleep(request.every - time.time() % request.every)  # in step with the other hosts
-
-
-if __name__ == "__main__":
-    main()

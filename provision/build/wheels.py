@@ -27,9 +27,13 @@ from typing import Any
 from provision.build.cache import DATA, PACKAGES, cache
 from provision.build.extension import NAME, PLACE, extension, kernel_sources
 
-#: The packages that run on hosts, with their folders here. Records of faults in force contain
-#: commands with these names.
-HOST_PACKAGES = {"wc": "wc", "cgroups": "cgroups", "faults/host": "faultline/faults/host"}
+#: The packages that run on hosts.
+HOST_PACKAGES = ("wc", "cgroups", "provision/agent")
+#: The modules of `faults.host`, which earlier versions ran on hosts (provision/agent/legacy.py).
+LEGACY_MODULES = (
+    "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",
+    "restart", "round_trip", "view",
+)  # fmt: skip
 SOURCES = ("*.py", "*.lua", "py.typed")
 INSTALLER = Path(__file__).with_name("installer.py")
 LOCK = Path(__file__).with_name("requirements.txt")
@@ -91,12 +95,15 @@ def runnable(wheels: dict[str, bytes]) -> bytes:
 
 def _sources() -> dict[str, bytes]:
     """Return the files of the packages that run on hosts, by path."""
-    return {
-        f"{package}/{path.relative_to(PACKAGES / place)}": path.read_bytes()
-        for package, place in HOST_PACKAGES.items()
+    sources = {
+        str(path.relative_to(PACKAGES)): path.read_bytes()
+        for package in HOST_PACKAGES
         for pattern in SOURCES
-        for path in sorted((PACKAGES / place).rglob(pattern))
+        for path in sorted((PACKAGES / package).rglob(pattern))
     }
+    stub = "from provision.agent.legacy import main\nmain({!r})\n"
+    sources |= {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
+    return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 
 def project_wheel(project: dict[str, Any], compiled: bytes | None) -> tuple[str, bytes]:

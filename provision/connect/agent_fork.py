@@ -1,78 +1,81 @@
-"""Run a function in a fork of this process, as a command would run."""
+"""Run the agent for a host on this machine in a fork of this process, to save starting Python.
 
-from __future__ import annotations
+Only the command server does this (faultline/dispatch/command_server.py). The timers that its forks
+leave behind have the server's command line, so killing the user's program by name spares them.
+"""
 
+import io
+import json
 import os
 import signal
+import socket
 import sys
-import threading
-import traceback
-from collections.abc import Callable, Sequence
 from contextlib import suppress
-from select import POLLIN, poll
-from typing import NoReturn
+from glob import glob
+from importlib import import_module
+from typing import Any
+
+from provision.agent.__main__ import main as run_agent
+from provision.agent.protocol import MESSAGES, Request, encode
+from provision.connect import agent
+from provision.connect.contract import ENVIRONMENT, CommandTimedOut, Connector, ShellResult
+from provision.connect.loopback import LoopbackConnector
+from provision.connect.netns import enter
+
+#: A fork of a thread must not import anything, because another thread may hold the import's lock.
+#: Snapshots are left out: they need the host's own version of the word count.
+MODULES = (
+    *(f"provision.agent.{module}" for module in MESSAGES if module != "snapshot"),
+    *("cgroups.v1", "cgroups.v2", "cgroups.signals"),
+    *("encodings.idna", "http.client", "statistics", "tempfile"),
+)
 
 
-def run(
-    main: Callable[[], None],
-    files: Sequence[int],
-    seconds: float | None,
-    closed: int | None = None,
-) -> int:
-    """Return the exit code of a function in a session of its own, whose standard input, output and
-    error are these files. After `seconds`, or once the connection `closed` is, it is killed with
-    its process group: raises TimeoutError.
-    """
-    child = os.fork()
-    if child == 0:
-        _child(main, files)
-    end, events = end_of(child), poll()
-    events.register(end, POLLIN)
-    if closed is not None:
-        events.register(closed, POLLIN)
-    has_ended = False
+def enable() -> None:
+    """Have `agent.call` use forks from now on."""
+    for module in MODULES:
+        import_module(module)
+    agent.shortcut = _call
+
+
+def _call(connector: Connector, folder: str, request: Request[Any]) -> ShellResult | None:
+    if not isinstance(connector, LoopbackConnector) or connector.lacks_network:
+        return None
+    if type(request).__module__ not in MODULES or not glob(agent.installed_at(folder)):
+        return None
+
+    name, seconds = type(request).__name__, request.timeout()
+    ours, theirs = socket.socketpair()
+    with theirs:
+        if (child := os.fork()) == 0:
+            _child(connector, folder, request, theirs)
+    reply = ""
     try:
-        has_ended = end in dict(events.poll(None if seconds is None else seconds * 1000))
+        # Closing the connector ends this wait, as it does after Ctrl-C.
+        with connector.connected(ours), ours.makefile() as replies:
+            ours.settimeout(seconds)
+            reply = replies.readline()
+    except TimeoutError:
+        raise CommandTimedOut(connector.host.name, name, seconds) from None
     finally:
-        os.close(end)
-        if not has_ended:
-            os.killpg(child, signal.SIGKILL)
+        if not reply:
+            os.kill(child, signal.SIGKILL)
+            with suppress(ProcessLookupError):  # it has not yet become the leader of a group
+                os.killpg(child, signal.SIGKILL)
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    if not has_ended:
-        raise TimeoutError
-    return code
+    return ShellResult(name, code, reply, "")
 
 
-def end_of(child: int) -> int:
-    """Return a descriptor that becomes readable when a child has ended. The caller closes it."""
-    with suppress(AttributeError, OSError):  # Python or the kernel may lack it
-        return os.pidfd_open(child)
-    reading, writing = os.pipe()
-
-    def wait() -> None:
-        with suppress(OSError):  # the caller has stopped waiting
-            os.waitid(os.P_PID, child, os.WEXITED | os.WNOWAIT)
-            os.write(writing, b"1")
-        os.close(writing)
-
-    threading.Thread(target=wait, daemon=True).start()
-    return reading
-
-
-def _child(main: Callable[[], None], files: Sequence[int]) -> NoReturn:
-    code: object = 1
+def _child(connector: Connector, folder: str, request: Request[Any], out: socket.socket) -> None:
     try:
         os.setsid()
-        for stream, file in enumerate(files):
-            os.dup2(file, stream)
-        sys.stdin = open(0, closefd=False)  # noqa: SIM115 - as long as the process
-        with open(1, "w", closefd=False) as sys.stdout, open(2, "w", closefd=False) as sys.stderr:
-            try:
-                main()
-                code = 0
-            except SystemExit as end:
-                code = end.code or 0
-            except Exception:
-                traceback.print_exc()
+        if connector.network:
+            enter(connector.network)
+        os.chdir("/")
+        os.environ.clear()
+        os.environ.update(ENVIRONMENT)
+        sys.stdin, sys.stdout = io.StringIO(json.dumps(encode(request))), out.makefile("w")
+        sys.stderr = io.StringIO()
+        run_agent(folder)
     finally:
-        os._exit(code if isinstance(code, int) else 1)
+        os._exit(0)

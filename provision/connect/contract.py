@@ -10,7 +10,6 @@ from __future__ import annotations
 import hashlib
 import os
 import posixpath
-import re
 import secrets
 import shlex
 import signal
@@ -262,13 +261,6 @@ def run_as(user: str) -> str:
     """Return the words before a command that root runs as `user`. Where root is the only user,
     `runuser` fails."""
     return "" if user == "root" else f"runuser -u {shlex.quote(user)} -- "
-
-
-def missing_host(stderr: str) -> str:
-    """Return the remedy if a command failed for want of the host's Python or users, else ""."""
-    no_python = re.search(r"/env/bin/python'?: (not found|No such file or directory)", stderr)
-    no_user = "unknown user" in stderr or ("user" in stderr and "does not exist" in stderr)
-    return "is not provisioned (run: fab provision)" if no_python or no_user else ""
 
 
 def shorten(command: str) -> str:

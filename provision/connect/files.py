@@ -42,7 +42,8 @@ class Files:
         done = self._connector.run_bytes(line, stdin)
         if done.exit_code:
             reason = done.stderr.decode(errors="replace").strip()
-            is_missing = "No such file" in reason or "nonexistent" in reason
+            exists = f"cd {self._folder} && test -e {shlex.quote(path)}"
+            is_missing = self._connector.run_bytes(exists).exit_code != 0
             raise (FileNotFoundError if is_missing else OSError)(
                 f"{self._connector.host.name}: {reason}"
             )

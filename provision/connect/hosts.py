@@ -5,8 +5,10 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
+from provision.agent.protocol import Request
+from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
 from provision.inventory.model import Host, Inventory
@@ -44,6 +46,10 @@ class Hosts:
         """Return a host's connector, as root. It opens at its first use."""
         connectors = getattr(self._of_thread, "connectors", self._connectors)
         return connectors[host.name]  # type: ignore[no-any-return]
+
+    def call(self, host: Host, request: Request[T], **options: Any) -> T:
+        """Have a host's agent run a request. Raises AgentError and ConnectorError."""
+        return agent.call(self.connector(host), self.inventory.folder(host), request, **options)
 
     def each(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None

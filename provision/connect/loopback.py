@@ -7,8 +7,7 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import Callable, Iterator
-from typing import ClassVar
+from collections.abc import Iterator
 
 from provision.connect.contract import Connector, RawResult, kill
 from provision.connect.unnamed_file import unnamed_file
@@ -18,8 +17,6 @@ from provision.inventory.model import Host
 class LoopbackConnector(Connector):
     is_local = True
     has_firewall = False
-    #: Runs some commands faster, and returns None for others. It gets the parameters of `_raw`.
-    shortcut: ClassVar[Callable[..., RawResult | None] | None] = None
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
@@ -28,20 +25,6 @@ class LoopbackConnector(Connector):
 
     def enter(self) -> list[str]:
         return []
-
-    def _raw(
-        self,
-        command: str,
-        user: str | None,
-        stdin: str | bytes | None,
-        timeout: float | None,
-        outside: bool,
-    ) -> RawResult:
-        if (shortcut := LoopbackConnector.shortcut) and not outside:
-            content = stdin.encode() if isinstance(stdin, str) else stdin
-            if (raw := shortcut(self, command, user, content, timeout)) is not None:
-                return raw
-        return super()._raw(command, user, stdin, timeout, outside)
 
     def _start(
         self, script: str, stdin: int, stderr: int, outside: bool

@@ -12,6 +12,9 @@ from dataclasses import replace
 from shlex import quote
 
 from provision import rosters
+from provision.agent.disk import ManageDisk
+from provision.agent.faults.engine import EndFaults
+from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
@@ -121,10 +124,11 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                     )
 
             end = supervision.terminate(python(inventory), fill["folder"], users, now=True)
+            heal, source = with_own_copy(python(inventory), fill["folder"], EndFaults(wait=False))
             folders = removal.FOLDERS.format(**fill)
             step("check that provision made its folder", removal.REQUIRE_OURS.format(**fill))
             try:
-                step("end its faults", removal.END_FAULTS.format(**fill))
+                step("end its faults", removal.END_FAULTS.format(end_faults=heal, **fill), source)
             except NotRemoved:
                 # On this machine the next steps end the faults too: cuts go with the namespace or
                 # the folder, and limits go with their processes and control groups.
@@ -132,7 +136,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                     raise
             step("remove its unit", removal.UNIT.format(**fill))
             step("end its processes", end.command, end.stdin)
-            unmount = disk.command("unmount its disk", inventory, host, "remove")
+            unmount = disk.command("unmount its disk", inventory, host, ManageDisk(step="remove"))
             step(
                 unmount.reason, removal.DISK.format(unmount=unmount.command, **fill), unmount.stdin
             )

@@ -11,7 +11,6 @@ from shlex import quote
 from provision.connect.placement import MARK
 from provision.host.gathering.fact_commands import OURS
 from provision.host.layout import unit_name, unit_path, user_comment
-from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
 
 CHANGED = "removed: "
@@ -23,15 +22,9 @@ if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit
 # Faults end first, with their timers: they may have changed things outside the folder. The folder
 # has their records, which say how to end them, so it stays until all have ended.
 END_FAULTS = """
-records=$(ls {folder}/run/faults/*.json 2>/dev/null)
-[ -n "$records" ] || exit 0
-if [ -x {folder}/env/bin/python ]; then
-    {end_faults} >/dev/null && exit 0  # a timer whose record is gone ends by itself
-else
-    echo "{folder}/env is missing, so its faults cannot be ended automatically" >&2
-fi
-echo "end them by hand, with the command after heal in each record:" $records >&2
-exit 1
+records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
+{end_faults} >/dev/null && exit 0
+echo "If this persists, undo them by hand and delete their records:" $records >&2; exit 1
 """
 # An environment without the module is incomplete, and has made no groups.
 GROUPS = """
@@ -105,7 +98,6 @@ def values(inventory: Inventory, host: Host) -> dict[str, str]:
         "cluster": cluster,
         "host": host.name,
         "folder": inventory.folder(host),
-        "end_faults": supervision.faults_program(inventory.folder(host), "heal", "--all"),
         "cluster_folder": inventory.cluster_folder(host),
         "base": host.data,
         "users": " ".join(users),

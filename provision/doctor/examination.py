@@ -6,21 +6,20 @@ scratch namespaces, which are removed again, and not derived from version number
 
 from __future__ import annotations
 
-import json
 import os
 import secrets
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import Any
 
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 from provision import own_namespaces
+from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.build import extension
-from provision.connect import placement
-from provision.connect.contract import ENVIRONMENT, CommandFailed, Connector, ConnectorError
+from provision.connect import agent, placement
+from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.doctor.leftovers import leftovers
@@ -36,7 +35,6 @@ from provision.host import server_commands
 from provision.host.gathering.fact_commands import machine_facts, needed_programs
 from provision.host.gathering.facts import Facts, version
 from provision.host.site import REDIS_AT_LEAST, dotted
-from provision.host.supervisord.supervision import faults_program
 from provision.inventory.model import Host, Inventory
 from provision.reporting.output import sudo_command
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
@@ -45,7 +43,6 @@ PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 FREE_BYTES = 2 << 30  # below this much free space doctor warns
 HOST_SECONDS = 60
-NOT_PROVISIONED = 127  # the shell's exit code for a program that is not there
 
 
 @dataclass(frozen=True)
@@ -258,13 +255,11 @@ def _leftovers(inventory: Inventory) -> Iterator[Finding]:
 def _faults(inventory: Inventory) -> Iterator[Finding]:
     """Yield the faults in force, stale ones, whose timer is gone, and hosts that do not answer."""
 
-    def list_faults(host: Host) -> list[dict[str, Any]]:
-        command = faults_program(inventory.folder(host), "list")
+    def list_faults(host: Host) -> list[ActiveFault]:
         # A reboot removes the namespace of a host, but not the records of its faults.
-        listed = hosts.connector(host).run(command, check=False, outside=True, timeout=HOST_SECONDS)
-        if listed.exit_code not in (0, NOT_PROVISIONED):
-            raise CommandFailed(host.name, listed)
-        return list(json.loads(listed.stdout or "[]"))
+        with agent.unless_unprovisioned():
+            return hosts.call(host, ListFaults(), outside=True)
+        return []
 
     with Hosts(inventory) as hosts:
         results = hosts.each(list_faults)
@@ -277,11 +272,10 @@ def _faults(inventory: Inventory) -> Iterator[Finding]:
         if isinstance(faults, Exception):
             raise faults
         for fault in faults:
-            heal = faults_program(inventory.folder(inventory.host(name)), "heal", fault["id"])
             text = f"{fault['target']} on {name} is {fault['text']}"
             if fault["stale"]:
                 text = f"{text}: left behind, its timer is gone"
-                fix = f"`fab provision` ends it; or as root on {name}: {heal}"
+                fix = f"`fab provision` ends it, and so does `fab heal --only {fault['id']}`"
                 findings.append(Finding(PROBLEM, "fault", text, fix))
             else:
                 text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"

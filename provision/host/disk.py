@@ -7,12 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import Any
 
-from provision.build.cache import PACKAGES
+from provision.agent.disk import ManageDisk
+from provision.agent.faults.engine import EndFaults
+from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.agent.protocol import Request
+from provision.connect import agent
 from provision.host import server_commands
 from provision.host.actions import Action, Command, PreconditionError
 from provision.host.gathering.facts import Facts
-from provision.host.supervisord.supervision import RELOAD, faults_program, terminate
+from provision.host.supervisord.supervision import RELOAD, terminate
 from provision.inventory.model import Host, Inventory
 from provision.reporting.output import sudo_command
 
@@ -34,11 +39,10 @@ def refusal(inventory: Inventory) -> str:
     return ""
 
 
-def command(reason: str, inventory: Inventory, host: Host, verb: str, *sizes: int) -> Command:
-    words = " ".join([verb, inventory.folder(host), *map(str, sizes)])
-    source = (PACKAGES / "provision/agent/disk.py").read_text(encoding="utf-8")
-    line = f"{server_commands.python(inventory)} -I - {words}"
-    return Command(reason, line, stdin=source, timeout=MOVE_SECONDS)
+def command(reason: str, inventory: Inventory, host: Host, request: Request[Any]) -> Command:
+    """These steps come before the host's own agent is installed or upgraded."""
+    python, folder = server_commands.python(inventory), inventory.folder(host)
+    return Command(reason, *agent.with_own_copy(python, folder, request), timeout=MOVE_SECONDS)
 
 
 def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
@@ -51,10 +55,11 @@ def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     if "image" in facts.disk and not {"mounted", "linked"} <= facts.disk:
         # Programs that could not start without it wait ever longer between their tries.
         notify = (RELOAD,) if facts.programs else ()
-        yield replace(command("mount its disk", inventory, host, "mount"), notify=notify)
-    cuts = sorted(word for word in facts.disk if word.startswith("power-cut-"))
+        mount = command("mount its disk", inventory, host, ManageDisk(step="mount"))
+        yield replace(mount, notify=notify)
+    cuts = [fault["id"] for fault in facts.faults if fault["keeps_down"] == ALL_PROGRAMS]
     if cuts and facts.programs is not None:  # otherwise they end with the faults left behind
-        yield Command("give it power again", faults_program(inventory.folder(host), "heal", *cuts))
+        yield command("give it power again", inventory, host, EndFaults(ids=cuts))
 
 
 def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
@@ -63,10 +68,11 @@ def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> It
     if {"linked", str(size)} <= facts.disk if size else "image" not in facts.disk:
         return
     if size:
-        yield command(f"make a disk of {size >> 20:,} MiB", inventory, host, "make", size)
+        make = ManageDisk(step="make", size=size)
+        yield command(f"make a disk of {size >> 20:,} MiB", inventory, host, make)
     if f"{folder}/run" in facts.paths:
         users = [inventory.worker_user, inventory.redis_user]
         end = terminate(server_commands.python(inventory), folder, users)
         yield replace(end, command=f"{save_redis} </dev/null && {end.command}")
     place = "its disk" if size else "the machine's disk"
-    yield command(f"move its data to {place}", inventory, host, "move", size)
+    yield command(f"move its data to {place}", inventory, host, ManageDisk(step="move", size=size))

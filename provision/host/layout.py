@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from provision.agent.layout import ON_DISK
 from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
 from provision.inventory.model import Host, Inventory
 
-#: The program that starts and stops a host's extra workers, and their group. Only hosts that may
-#: have extra workers run it.
-SCALER, EXTRA_WORKERS = "scaler", "extra-workers"
+#: The program that starts and stops extra workers, on the hosts that may have them.
+SCALER = "scaler"
 
 
 def program_names(inventory: Inventory, host: Host) -> list[str]:
@@ -35,10 +35,6 @@ def scales(inventory: Inventory, host: Host) -> bool:
 #: Version of the files that provision writes for hosts' programs, and of the commands that
 #: controllers run there. wc/core/versions.py has the hosts' copy.
 FORMAT = 1
-
-
-#: The folders that a host's own disk holds. provision/agent/disk.py has the hosts' copy.
-ON_DISK = ("redis", "sentinel", "jobs", "programs")
 
 
 def cuts_folder(folder: str) -> str:

@@ -282,18 +282,15 @@ def unused_environments(
     )
 
 
-def port_is_free(
-    facts: Facts, folder: str, address: str, port: int, key: str = "port"
-) -> Iterator[Action]:
+def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:
     """Require that only processes of this data folder listen on a port of [redis], named by `key`.
 
     Raises PreconditionError otherwise.
     """
-    addresses = {address, "0.0.0.0", "*", "[::]"}  # noqa: S104 - compared with, not bound to
-    for listener in facts.listeners if key == "port" else facts.sentinel_listeners:
-        if listener.address in addresses and not f"{listener.folder}/".startswith(f"{folder}/"):
+    for number, address, process, directory in facts.listeners:
+        if number == port and not f"{directory}/".startswith(f"{folder}/"):
             raise PreconditionError(
-                f"port {port} on {listener.address} is taken by {listener.process}, which is not"
-                f" ours: stop it, or choose another [redis] {key}"
+                f"port {port} on {address} is taken by {process}, which is not ours: stop it, or"
+                f" choose another [redis] {key}"
             )
     yield NoOp(f"port {port} is ours to use")

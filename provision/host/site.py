@@ -16,6 +16,7 @@ from threading import Lock
 from zlib import crc32
 
 from provision import rosters, system_programs
+from provision.agent.programs import reaper
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import abilities
@@ -37,7 +38,7 @@ from provision.host.layout import (
     user_comment,
 )
 from provision.host.plan import Stage
-from provision.host.programs import steps, isolation
+from provision.host.programs import isolation, steps
 from provision.host.redis_users import PROGRAMS, USERS, commands
 from provision.host.secrets import Secrets
 from provision.host.supervisord import supervision
@@ -108,13 +109,10 @@ class Site:
         if self.counting:
             check_redis(facts)
         if self.has_redis:
-            port = self.inventory.redis.port
-            yield from operations.port_is_free(facts, self.folder, self.host.address, port)
+            yield from operations.port_is_free(facts, self.folder, self.inventory.redis.port)
         if self.has_sentinel:
             port = self.inventory.redis.sentinel_port
-            yield from operations.port_is_free(
-                facts, self.folder, self.host.address, port, "sentinel_port"
-            )
+            yield from operations.port_is_free(facts, self.folder, port, "sentinel_port")
         yield from operations.base_folder(facts, self.host.data)
         comment = user_comment(self.inventory.cluster.name)
         if self.counting:
@@ -190,7 +188,7 @@ class Site:
         yield from config
         names = rosters.roster_file([*self.inventory.hosts, *self.orphans])
         yield from operations.file(facts, f"{etc}/{ROSTER}", names)
-        for name, handler in (("steps.conf", UPDATE), ("supervisord.conf", RELOAD)):
+        for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = templates.render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
         if self._unit(facts):
@@ -381,7 +379,8 @@ class Site:
             "down_after": sentinel.DOWN_AFTER_SECONDS,
             "servers": len(self.inventory.redis_hosts),
             "programs": [program.name for program in self.inventory.programs_of(self.host)],
-            "view": shlex.join(isolation.for_programs(self.inventory, self.host)),
+            "reaper": reaper.__name__,
+            "isolation": shlex.join(isolation.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
             "hashes": self.secrets.hashes,

@@ -12,8 +12,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cgroups.signals import Signals
 from cgroups import processes
+from cgroups.signals import Signals
+from provision.agent.programs import process_tree
 from tests.cgroups.test_groups import limited_to
 from tests.netns import poll, unique_name
 
@@ -63,7 +64,7 @@ def test_children_share_the_limit_also_without_their_parent(busy: psutil.Popen, 
     the first two to get no more than the limit together, and the other never to be in the group."""
     (child,) = busy.children()
     TREE.set_limit(group, 20)
-    other = TREE.path(group) / f"{os.getpid()}-{processes.state(os.getpid())[1] - 1}"
+    other = TREE.path(group) / f"{os.getpid()}-{processes.look(os.getpid()).start - 1}"
     other.touch()
     assert sorted(limited_to(TREE, group, 26).pids) == [busy.pid, child.pid]
     assert not other.exists()
@@ -98,20 +99,20 @@ def test_nobody_stays_stopped(busy: psutil.Popen, group: str, killed: str) -> No
 def test_a_paused_process_stays_paused(busy: psutil.Popen, group: str) -> None:
     """Given a slow process that is paused. Expect it to stand still while others of the group go
     on, and to be slow again when it is resumed."""
-    start = processes.state(busy.pid)[1]
+    tree = process_tree.of(processes.look(busy.pid))
     TREE.set_limit(group, 10)
     for _ in range(3):
-        assert processes.send(signal.SIGSTOP, busy.pid, start)
+        tree.pause()
         used = busy.cpu_times()
         for _ in range(3):
             works(busy.children()[0])
         assert busy.cpu_times() == used
-        processes.send(signal.SIGCONT, busy.pid, start)
+        tree.resume()
         works(busy)
         limited_to(TREE, group, 20, 0.3)
     # If the limit ends first, expect it to be paused still
-    processes.send(signal.SIGSTOP, busy.pid, start)
+    tree.pause()
     TREE.set_limit(group, None)
     assert busy.status() == psutil.STATUS_STOPPED
-    processes.send(signal.SIGCONT, busy.pid, start)
+    tree.resume()
     works(busy)

@@ -132,6 +132,8 @@ def test_fab_itself_and_a_script() -> None:
         ("", "fab read-repair"),
         ("help", "Faults: kill pause"),
         ("help slow", "--cpu=PERCENT"),
+        ("help start-job", "--input=GLOB"),
+        ("help kill-redis", "Alias for `kill --process redis`."),
         ("help partition", "--for=DURATION"),
         ("slow-worker 50", "such as --cpu 50;"),
         ("partition h2", "such as --isolate h2;"),

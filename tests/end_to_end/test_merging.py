@@ -6,6 +6,7 @@ import json
 import secrets
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -185,3 +186,16 @@ def test_nothing_is_destroyed_by_mistake(
     # Given an empty name, as from a variable that is not set; expect the latest job to stay
     cluster.fab("delete-job", "--job", "", code=2)
     assert cluster.json("top")["job"] == job["job"]
+
+
+def test_a_job_is_found_by_a_name_that_was_used_before(cluster: TestCluster, folder: Path) -> None:
+    name, state = f"pets-{secrets.token_hex(3)}", str(folder / "state.sqlite")
+    (folder / "pets.txt").write_text(TEXT)
+    start = ("start-job", "--input", f"{folder}/pets.txt", "--name", name)
+    cluster.fab(*start)
+    cluster.fab("delete-job", "--job", name)
+    cluster.fab(*start)
+    merge = partial(cluster.json, "merge-counters", "--job", name)
+    assert merge("--from", "h1", "--to", "h2")["jobs"] == [f"{name}.2"]
+    assert merge("--export", "h1", "--file", state)["jobs"] == [f"{name}.2"]
+    assert merge("--import", state, "--to", "h2")["targets"]["h2"]["jobs"] == [f"{name}.2"]

@@ -18,7 +18,7 @@ import redis
 import faultline
 from cgroups.detect import hierarchy
 from faultline.jobs.state.job_state import JobState, ask, job_state, latest
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import inside, stopped, workers
 from tests.netns import CHECKOUT, TestCluster, netns_cluster, poll
@@ -61,7 +61,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
 
 def job(lab: TestCluster) -> JobState:
     """Return the latest job's state, sooner than a command would: the sample does not wait."""
-    with WordCountHosts(lab.inventory) as hosts:
+    with JobHosts(lab.inventory) as hosts:
         answers = ask(hosts, "")
     state = job_state(latest(answers.values()), answers)
     assert state, answers

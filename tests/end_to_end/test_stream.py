@@ -141,3 +141,11 @@ def test_ctrl_c_ends_a_stream_and_the_program(cluster: TestCluster, files: str) 
         process.send_signal(signal.SIGINT)
         assert process.wait(120) == -signal.SIGINT
     until(lambda: cluster.json("top", "--job", "of-a-program")["ended"])
+
+
+def test_a_missing_folder_is_not_mistaken_for_a_missing_user(
+    cluster: TestCluster, folder: Path
+) -> None:
+    said = cluster.fab("stream", "--watch", f"{folder}/user/new", code=2).stderr
+    assert f"{folder}/user does not exist" in said
+    assert "provision" not in said

@@ -13,7 +13,9 @@ from tests.netns import TestCluster, netns_cluster, poll
 @pytest.fixture(scope="package")
 def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
     folder = tmp_path_factory.mktemp("faults")
-    with netns_cluster(folder, hosts=2, redis={"replication": "single"}) as found:
+    with netns_cluster(
+        folder, hosts=2, redis={"replication": "single"}, workers={"max_per_host": 3}
+    ) as found:
         found.fab("provision")
         yield found
 

@@ -149,6 +149,35 @@ def test_crash_worker_arms_and_disarms(workers: list[Worker]) -> None:
     poll(lambda: worker.sound and not records(cluster), 1 + LATE)
 
 
+def test_a_crash_point_spares_a_worker_that_is_starting(workers: list[Worker]) -> None:
+    """Given a worker that starts so slowly that it has no handler for SIGUSR1 yet."""
+    worker, cluster = workers[3], workers[3].cluster
+    cluster.fab("slow-worker", "--cpu", "5", "--unmeasured", *LONG, *worker.options)
+    cluster.fab("kill-worker", *worker.options)
+    poll(lambda: hierarchy().pids(worker.group))
+    (starting,) = hierarchy().pids(worker.group)
+    cluster.fab("crash-worker", "--at", "after-claim", *LONG, *worker.options)
+    cluster.fab("restore-worker")
+    poll(lambda: "crash point after-claim is armed" in worker.log, LATE)
+    poll(lambda: worker.pid)
+    assert worker.pid == starting
+
+
+@pytest.mark.parametrize(
+    ("begin", "end"),
+    [
+        ("crash-worker --at before-exit", "crash-worker --off"),
+        ("slow-worker --cpu 50 --unmeasured", "restore-worker"),
+    ],
+)
+def test_the_fault_of_an_extra_worker_is_ended_too(
+    cluster: TestCluster, begin: str, end: str
+) -> None:
+    cluster.fab(*begin.split(), "--host", "h1", "--worker", "2", *LONG)
+    assert len(cluster.json(*end.split())["healed"]) == 1
+    assert not records(cluster)
+
+
 def test_all_and_random(workers: list[Worker]) -> None:
     cluster = workers[0].cluster
     answer = cluster.json("pause-worker", "--all", "--for", "1")
@@ -192,7 +221,7 @@ REFUSED = {
     "crash-worker --at after-claim --probability 2": "from 0 to 1",
     "crash-worker --at after-claim --probability 0.1 --once": "exclude each other",
     "crash-worker --at after-claim --off": "--off",
-    "kill-redis --for 5": "--for: allowed with --every only",
+    "kill-worker --every 5": "only with --process redis",
     "kill-redis --every 0.1": "--every '0.1': allowed is a duration from 500ms",
     "kill-redis --off --every 2": "--off ends the fault",
     "kill-redis --host h1,h2": "--host h2: allowed are h1",

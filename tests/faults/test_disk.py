@@ -17,8 +17,8 @@ from selenium.webdriver.common.by import By
 
 import faultline
 from faultline.chaos import scenario
-from provision.agent.faults import full_disk
 from provision.agent.disk import Disk
+from provision.agent.faults import full_disk
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
 from tests.machine import require_disks
@@ -112,7 +112,8 @@ def test_a_host_stays_off_until_the_last_of_its_faults_ends(cluster: TestCluster
 def test_restart_refuses_a_host_that_is_off_and_provision_starts_it(cluster: TestCluster) -> None:
     cluster.fab("power-cut", "--for", "600")
     refusal = cluster.fab("restart", "--host", "h1", code=2).stderr
-    assert refusal.strip() == "h1: it has no power: fab power-on"
+    assert refusal.strip() == "h1: The host is powered off. Run `fab power-on` first."
+    assert "fab power-on" in cluster.fab("start", "--process", "node", code=1).stderr
     cluster.fab("provision")
     assert in_force(cluster) == []
     assert cluster.all_run("h1")

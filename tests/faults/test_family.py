@@ -174,6 +174,16 @@ def test_a_kill_lasts(cluster: TestCluster) -> None:
 
 
 @with_groups
+@pytest.mark.parametrize("fault", ["kill", "stop", "pause"])
+def test_a_restart_ends_the_fault_that_keeps_it_down(cluster: TestCluster, fault: str) -> None:
+    running(cluster)
+    cluster.fab(fault, "--for", "10m")
+    cluster.fab("restart")
+    assert cluster.json("status")["faults"] == []
+    poll(lambda: cluster.json("faults")["faults"][-1]["ended"])
+
+
+@with_groups
 def test_a_stop_that_waits_says_so(cluster: TestCluster) -> None:
     stubborn = cluster.folder("h1") / "programs/node/stubborn"
     stubborn.touch()

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import math
 import os
 from typing import Any
 
 import pytest
 import redis
 
+from faultline.faults.heal import heal
+from faultline.faults.network import reachability
+from provision.host.supervisord.supervision import supervisorctl
+from provision.reporting.result import Listener
 from tests.end_to_end.support import admin
 from tests.faults.worker import records, timers
 from tests.netns import TestCluster, poll
@@ -59,12 +64,54 @@ def test_stopped_until_its_deadline_and_until_start_redis(cluster: TestCluster) 
     # Said again it has another deadline, and another end
     cluster.fab("stop-redis", "--for", "1")
     poll(lambda: not records(cluster), 1 + LATE)
-    assert pid(cluster)
+    poll(lambda: pid(cluster))
     assert admin(cluster, "h1").get("{job}:probe") == b"kept"
     cluster.fab("stop-redis", *LONG)
     assert len(cluster.json("start-redis", "--host", "h1")["healed"]) == 1
     assert pid(cluster)
     assert "nothing to end" in cluster.fab("start-redis").stdout
+
+
+@pytest.mark.parametrize("kill", ["kill-redis", "kill --process redis"])
+def test_start_redis_ends_a_lasting_kill(cluster: TestCluster, kill: str) -> None:
+    poll(lambda: pid(cluster))
+    cluster.fab(*kill.split(), *LONG)
+    assert pid(cluster) == 0
+    assert len(cluster.json("start-redis")["healed"]) == 1
+    assert pid(cluster)
+
+
+def test_a_paused_redis_can_be_stopped(cluster: TestCluster) -> None:
+    poll(lambda: pid(cluster))
+    cluster.fab("pause", "--process", "redis", *LONG)
+    cluster.fab("stop-redis", *LONG)
+    assert pid(cluster) == 0
+    poll(lambda: active(cluster) == ["stop-redis"])
+    cluster.fab("start-redis")
+
+
+def test_whatever_starts_a_stopped_redis_ends_its_fault(cluster: TestCluster) -> None:
+    cluster.fab("stop-redis", *LONG)
+    cluster.fab("provision")
+    assert pid(cluster)
+    assert (records(cluster), active(cluster)) == ([], [])
+    # If somebody goes around faultline. Expect status to notice at once, and the history soon.
+    cluster.fab("stop-redis", *LONG)
+    cluster.connector("h1").run(f"{supervisorctl(str(cluster.folder('h1')))} start redis")
+    assert cluster.json("status")["faults"] == []
+    poll(lambda: not active(cluster))
+
+
+def test_heal_does_not_wait_for_a_redis_that_a_fault_keeps_down(
+    cluster: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reachability, "PROOF_SECONDS", math.inf)
+    cluster.fab("stop-redis", *LONG)
+    assert not heal(cluster.inventory, Listener(), [], every=False).answer["reachable"]
+
+
+def active(cluster: TestCluster) -> list[str]:
+    return [one["fault"] for one in cluster.json("faults")["faults"] if one["ended"] is None]
 
 
 def test_wiped_while_it_saves(cluster: TestCluster) -> None:

@@ -56,9 +56,10 @@ def test_choice(inventory: Inventory, program: str, options: dict[str, Any], exp
     assert (", ".join(target.label for target in chosen), seed) == (expected, None)
 
 
-def test_an_extra_worker_is_in_a_group_of_its_own(inventory: Inventory) -> None:
-    chosen = (select(FaultCall(inventory, Listener(), worker=n), "worker")[0][0] for n in (1, 3))
-    assert [one.supervised for one in chosen] == ["workers:worker-1", "extra-workers:worker-3"]
+def test_extra_workers_can_be_included(inventory: Inventory) -> None:
+    request = FaultCall(inventory, Listener(), host="h1", all=True)
+    chosen, _ = select(request, "worker", with_extra=True)
+    assert [one.name for one in chosen] == [f"worker-{number}" for number in range(4)]
 
 
 def test_chance_can_be_repeated(inventory: Inventory) -> None:
@@ -74,6 +75,7 @@ REFUSED: dict[str, dict[str, Any]] = {
     "--host: no host": {"host": "h1,h9"},
     "allowed are h1": {"process": "redis", "host": "h2"},
     'there is none: did you mean "node"': {"process": "nodes"},
+    "--worker cannot be combined": {"process": "redis", "worker": 0},
     "from 0 to 3": {"worker": 4},
     "--worker 'x'": {"worker": "x"},
     "exclude each other": {"all": True, "random": True},
@@ -96,3 +98,24 @@ def test_crash_points_are_the_workers() -> None:
 def test_every_kind_has_its_commands() -> None:
     assert set(table.COMMANDS) <= CoreCluster.commands().keys()
     assert all(kind.ends for kind in table.KINDS.values() if kind.lasts)
+
+
+ALIASES = [
+    *("slow-worker", "restore-worker", "pause-worker", "resume-worker", "kill-worker"),
+    *("kill-driver", "kill-redis", "stop-redis", "start-redis"),
+]
+
+
+@pytest.mark.parametrize("name", ALIASES)
+def test_a_short_command_is_its_long_form(name: str) -> None:
+    verb, process = name.split("-")
+    short, long = CoreCluster.commands()[name], CoreCluster.commands()[verb]
+    assert (short.body, short.preset) == (long.body, {"process": process})
+    assert {*short.parameters, "process"} == {*long.parameters}
+    assert short.doc.startswith(f"Alias for `{verb} --process {process}`.")
+
+
+def test_both_forms_of_an_ending_command_are_recognized() -> None:
+    for line in ("kill-redis --off", "kill --process redis --off"):
+        assert table.ended_by(line.split()) is table.KINDS["kill-redis"]
+    assert table.ended_by(["kill", "--process", "redis"]) is None

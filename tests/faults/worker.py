@@ -6,8 +6,8 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from cgroups.detect import hierarchy
 from cgroups import processes
+from cgroups.detect import hierarchy
 from tests.netns import TestCluster
 
 
@@ -40,12 +40,12 @@ class Worker:
 
     @property
     def state(self) -> str:
-        return processes.state(self.pid)[0]
+        return processes.look(self.pid).state
 
     @property
     def stopped(self) -> bool:
         """Looks at its group: cheaper than asking supervisord."""
-        return any(processes.state(pid)[0] == "T" for pid in hierarchy().pids(self.group))
+        return any(processes.look(pid).state == "T" for pid in hierarchy().pids(self.group))
 
     @property
     def crash_file(self) -> Path:
@@ -74,6 +74,8 @@ def timers(cluster: str) -> list[int]:
             command = Path(f"/proc/{name}/cmdline").read_bytes()
         except OSError:
             continue
-        if b"faults.host" in command and f"/{cluster}/".encode() in command:
+        if (
+            b"provision.agent" in command or b"faults.host" in command
+        ) and f"/{cluster}/".encode() in command:
             found.append(int(name))
     return found

@@ -19,7 +19,7 @@ SLOW, PARTITION = (20.0, 50.0), (65.0, 80.0)
 KILL_WORKER, KILL, AWAY, REFILLED = 8.4, 95.0, 2.6, 104.0
 RANGE = hdrh().HdrHistogram(1, 3_600_000_000, 2)
 
-#: As faultline/faults/remote.py has them.
+#: As faultline/faults/recorded_faults.py has them.
 FAULTS: list[dict[str, Any]] = [
     {
         "id": "slow-worker-worker-0-1", "fault": "slow-worker", "host": "h1", "target": "worker-0",

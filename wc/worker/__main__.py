@@ -45,6 +45,7 @@ def main(argv: list[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
     signal.signal(signal.SIGUSR1, worker.crash.reload)
+    worker.crash.reload()  # the agent sends no signal until there is a handler for it
     log.info("%s: ready, %s kernel", worker.name, kernel.KERNEL)
     worker.run(options.job)
     worker.crash.at("before-exit")

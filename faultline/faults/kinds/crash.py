@@ -1,22 +1,16 @@
-"""crash-worker: makes a worker die at a crash point, a named place of its code.
-
-The worker reads a file with the point at its start and at SIGUSR1. The file is written as the
-worker's user: root must not write where another user could have put a link.
-"""
+"""crash-worker: makes a worker die at a crash point, a named place of its code."""
 
 from __future__ import annotations
 
-import json
-import shlex
 from random import Random
 
-from faultline.faults.injection import begin, end
 from faultline.faults.answers import Begun, Ended
-from faultline.faults.kind import FaultCommands, Kind, Strike, aside
+from faultline.faults.injection import begin, end
+from faultline.faults.kind import FaultPlan, Kind, Strike, aside
 from faultline.faults.options import FaultCall
-from faultline.faults.remote import ANSWER_SECONDS
 from faultline.faults.targets import Target
-from provision.connect.contract import Connector, run_as
+from provision.agent.faults.word_count import ArmCrashPoint
+from provision.connect.contract import Connector
 from provision.inventory.model import Inventory
 from provision.inventory.units import Given, Typed, one_of, share
 from provision.reporting.exit_codes import UsageError
@@ -47,7 +41,7 @@ def _draw(rng: Random, _: Inventory) -> str:
 def _strikes(connector: Connector, folder: str) -> set[Strike]:
     """Return the lines that workers have logged before they died (wc/worker/crash_points.py)."""
     command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
-    lines = connector.run(command, timeout=ANSWER_SECONDS).stdout.splitlines()
+    lines = connector.run(command).stdout.splitlines()
     return {Strike(line.partition(".")[0], line.partition(":")[2]) for line in lines}
 
 
@@ -70,21 +64,13 @@ def crash_worker(
     if once and probability is not None:
         raise UsageError("--once and --probability exclude each other: choose one")
     chance, once = share().optional("--probability", probability, 1.0), probability is None
-    return begin(request, CRASH_WORKER, lambda target: _commands(target, point, chance, once))
+    return begin(request, CRASH_WORKER, lambda target: _plan(target, point, chance, once))
 
 
-def _commands(target: Target, at: str, probability: float, once: bool) -> FaultCommands:
-    path = f"{target.folder}/crash/{target.name}.json"
-    point = json.dumps({"at": at, "probability": probability, "once": once})
-    write = f"printf '%s\\n' {shlex.quote(point)} >{path}.new && mv -fT {path}.new {path}"
+def _plan(target: Target, at: str, probability: float, once: bool) -> FaultPlan:
     user = target.inventory.worker_user
-    # A worker that does not run now reads the file when it starts.
-    signal = f'process=$({target.process} 2>/dev/null) && kill -USR1 "${{process% *}}" || :'
+    fault = ArmCrashPoint(worker=target.name, user=user, at=at, probability=probability, once=once)
     frequency = (
         "once" if once else "every time" if probability == 1 else f"with chance {probability:g}"
     )
-    return FaultCommands(
-        text=f"set to crash {frequency} at {at}",
-        apply=f"{run_as(user)}sh -c {shlex.quote(write)} && {{ {signal}; }}",
-        heal=f"rm -f {path} && {{ {signal}; }}",
-    )
+    return FaultPlan(f"set to crash {frequency} at {at}", fault)

@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import secrets
 import time
 from dataclasses import replace
 from random import Random
 from typing import cast
 
-from faultline.faults import remote
-from faultline.faults.injection import LastingInjection, end
 from faultline.faults.answers import Begun, Ended, Hit, PowerCut
-from provision.agent.faults.engine import FaultRequest
-from faultline.faults.kind import HOST, FaultCommands, Kind
+from faultline.faults.injection import LastingInjection, end, end_faults
+from faultline.faults.kind import HOST, FaultPlan, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
-from provision.connect.contract import Connector
+from provision.agent.disk import ManageDisk
+from provision.agent.faults import power
+from provision.agent.faults.engine import EndFaults, StartFault
+from provision.agent.faults.full_disk import FillDisk
 from provision.host.disk import refusal
-from provision.host.layout import program_names
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
-#: Time limit of a cut, which copies all of a disk's data, seconds.
-CUT_SECONDS = 600.0
 #: A host ends a cut without --for after so many seconds, if the controller has died.
 ONCE_SECONDS = 20.0
 #: The number of files that a line names.
@@ -53,13 +50,8 @@ class _OnHosts(LastingInjection):
         super().__init__(request, kind)
         self.id = kind.id(secrets.token_hex(3))
 
-    def order(self, target: Target, commands: FaultCommands, seconds: float) -> FaultRequest:
-        order = super().order(target, commands, seconds)
-        return replace(order, id=self.id, target=self.id, before=_check(target))
-
-
-def _check(target: Target) -> str:
-    return target.tool("faults.host.disk", "check", target.folder)
+    def order(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:  # noqa: ARG002
+        return plan.request(self.kind, self.id, self.id, seconds)
 
 
 def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
@@ -67,19 +59,8 @@ def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
         if request.for_ is not None or request.random:
             raise UsageError("--off ends the fault: allowed with --host only")
         return end(request, FILL_DISK)
-
-    def filler(target: Target, verb: str) -> str:
-        return target.tool("faults.host.filler", verb, target.folder)
-
     with _OnHosts(request, FILL_DISK) as fault:
-        fault.begin(
-            {
-                target: FaultCommands(
-                    "out of disk space", filler(target, "fill"), heal=filler(target, "remove")
-                )
-                for target in fault.targets
-            }
-        )
+        fault.begin(dict.fromkeys(fault.targets, FaultPlan("out of disk space", FillDisk())))
         return fault.finish()
 
 
@@ -93,6 +74,7 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
                 fault.cut(moment, lasts=lasts)
             except KeyboardInterrupt:
                 fault.power_on(fault.targets)
+                fault.sent.clear()
                 raise
         return cast("Result[PowerCut]", fault.finish())
 
@@ -110,21 +92,21 @@ class _PowerCut(_OnHosts):
         if len(self.targets) == 1 or self.answer["dry_run"]:
             return 0.0
         asked = time.time()
-        self.each(lambda to, target: to.run(_check(target)), self.targets)
+        self.each(lambda one: self.hosts.call(one.host, ManageDisk(step="check")), self.targets)
         if self.errors:
             self.say("no host has lost power")
             return None
         return time.time() + 2 * (time.time() - asked) + 0.05
 
     def cut(self, moment: float, *, lasts: bool) -> None:
-        commands = {target: _commands(target, moment) for target in self.targets}
+        plan = FaultPlan("without power", power.PowerCut(moment=moment))
         if lasts:
-            self.begin(commands)
+            self.begin(dict.fromkeys(self.targets, plan))
         else:
-            orders = {one: self.order(one, commands[one], ONCE_SECONDS) for one in commands}
-            self.begun = self.each(lambda to, t: remote.begin(to, t.folder, orders[t]), orders)
-        cuts = self.each(_cut, self.begun)
-        for target, (killed, shortened) in cuts.items():
+            self.begun = self.send({to: self.order(to, plan, ONCE_SECONDS) for to in self.targets})
+        cuts = self.each(lambda one: self.hosts.call(one.host, power.FinishPowerCut()), self.begun)
+        for target, losses in cuts.items():
+            killed, shortened = losses["killed"], losses["shortened"]
             name = target.host.name
             self._answer["killed"] += [Hit(host=name, target=n, pid=p) for n, p in killed.items()]
             self._answer["shortened"][name] = shortened
@@ -133,27 +115,13 @@ class _PowerCut(_OnHosts):
 
     def power_on(self, targets: list[Target]) -> None:
         hosts = [target.host for target in targets]
-        endings = remote.end_matching(self.hosts, hosts, lambda fault: fault["id"] == self.id)
+        endings = end_faults(self.hosts, hosts, EndFaults(ids=[self.id]))
         for name, ending in self.succeeded(endings).items():
-            if any(fault["fault"] == self.kind.name for fault in ending.left):
+            if any(fault["fault"] == self.kind.name for fault in ending["left"]):
                 self.say(f"{name}: stays off, by an earlier power cut: fab power-on")
             else:
                 self.say(f"{name}: has power again, and its programs start")
         self.begun = {one: self.begun[one] for one in self.begun if one not in targets}
-
-
-def _power(target: Target, verb: str, *words: str) -> str:
-    return target.tool("faults.host.power", verb, target.folder, *words)
-
-
-def _commands(target: Target, moment: float) -> FaultCommands:
-    on = _power(target, "on", *program_names(target.inventory, target.host))
-    return FaultCommands("without power", _power(target, "freeze", f"{moment:.3f}"), heal=on)
-
-
-def _cut(connector: Connector, target: Target) -> tuple[dict[str, int], dict[str, int]]:
-    killed, shortened = json.loads(connector.run(_power(target, "cut"), timeout=CUT_SECONDS).stdout)
-    return killed, shortened
 
 
 def _losses(shortened: dict[str, int]) -> str:

@@ -8,17 +8,18 @@ import time
 from itertools import product
 from random import Random
 
-from faultline.faults import remote
-from faultline.faults.injection import entry
 from faultline.faults.answers import Partitioned
-from provision.agent.faults.engine import FaultRequest
+from faultline.faults.injection import end_faults, entry, may_count
 from faultline.faults.kind import LINKS, Kind, aside
 from faultline.faults.network import delay, reachability, stalls
+from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
-from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, commands
 from faultline.faults.network.topology import connected, pairs
 from faultline.faults.options import FaultCall
-from faultline.faults.report import FaultReport, NoEffectError
+from faultline.faults.report import FaultReport, NoEffectError, interrupted
+from provision.agent.faults import iptables
+from provision.agent.faults.engine import EndFaults, StartFault
+from provision.agent.faults.partition import Partition
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Host, Inventory
@@ -48,12 +49,8 @@ PARTITION = Kind(
 def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> Result[Partitioned]:
     inventory, dry_run = request.inventory, request.dry_run
     spec, command, seed = parse_partition(inventory, shape)
-    seconds, tag, firewall = (
-        request.seconds,
-        secrets.token_hex(3),
-        abilities(inventory).has_firewall,
-    )
-    name = PARTITION.id(tag)
+    seconds, firewall = request.seconds, abilities(inventory).has_firewall
+    name = PARTITION.id(tag := secrets.token_hex(3))
     answer = Partitioned(
         id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
         faults=[], firewall=firewall,
@@ -67,44 +64,45 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     with Hosts(inventory) as hosts:
         if spec.delay:
             spec = delay.for_kernels(hosts, spec, report)
+        affected = affected_hosts(inventory, spec)
+        plans = {host: plan(inventory, host, spec, name, tag, seconds) for host in affected}
         # The target is the fault itself, so another partition adds to it and replaces nothing.
-        orders = {
-            host: FaultRequest(
-                name, PARTITION.name, name, seconds=seconds,
-                **commands(inventory, host, spec, name, tag, seconds)._asdict(),
-            )
-            for host in affected_hosts(inventory, spec)
-        }  # fmt: skip
+        orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
         for host, order in orders.items() if dry_run else ():
-            script = f"{order.before}\n{order.apply}".removeprefix(":\n")
-            report.say(f"{host.name}: would be: {order.text}\n  would run:\n{script}")
-            report.say(f"  and at the end:\n{order.heal}")
-        until = time.monotonic() + seconds
-        if dry_run or report.errors or not _begin(hosts, orders, report):
+            report.say("\n  ".join([f"{host.name}: would be: {order.text}", *_rules(order)]))
+        if dry_run or report.errors:
             return report.result()
-        if spec.delay and not unmeasured:
-            delay.measure(hosts, spec, report, until)
-        if spec.dead and not unmeasured:
-            _measure(hosts, spec, report, until)
-        may_drift = spec.dead and len(inventory.replicas) > 1
-        if may_drift and request.listener.is_person and remote.may_count(hosts):
-            report.say("a job is running; see what each replica misses: fab status --watch")
+        until = time.monotonic() + seconds
+        try:
+            if not _begin(hosts, orders, report):
+                return report.result()
+            if spec.delay and not unmeasured:
+                delay.measure(hosts, spec, report, until)
+            if spec.dead and not unmeasured:
+                _measure(hosts, spec, report, until)
+            may_drift = spec.dead and len(inventory.replicas) > 1
+            if may_drift and request.listener.is_person and may_count(hosts):
+                report.say("a job is running; see what each replica misses: fab status --watch")
+        except KeyboardInterrupt:
+            raise interrupted([name]) from None
     report.say(f"ends by itself; sooner with: fab heal, or fab heal --only {name}")
     return report.result()
 
 
-def _begin(
-    hosts: Hosts, orders: dict[Host, FaultRequest], report: FaultReport[Partitioned]
-) -> bool:
+def _rules(order: StartFault) -> list[str]:
+    """Return the iptables commands that a host would run, for --dry-run."""
+    if not isinstance(fault := order.fault, Partition):
+        return []
+    lines = ((rule["table"], iptables.line(fault.cluster, order.id, rule)) for rule in fault.rules)
+    return [" ".join(["iptables -t", table, *line.split()]) for table, line in lines]
+
+
+def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
     """Begin a partition on all its hosts. If one refuses, end it on all and return False."""
-
-    def work(host: Host) -> None:
-        remote.begin(hosts.connector(host), hosts.inventory.folder(host), orders[host])
-
-    if len(report.succeeded(hosts.each(work, orders))) < len(orders):
+    accepted = report.succeeded(hosts.each(lambda host: hosts.call(host, orders[host]), orders))
+    if len(accepted) < len(orders):
         report.say("a host refused the partition, so it is removed from all")
-        name = report.answer["id"]
-        report.succeeded(remote.end_matching(hosts, orders, lambda fault: fault["id"] == name))
+        report.succeeded(end_faults(hosts, orders, EndFaults(ids=[report.answer["id"]])))
         return False
     for host, order in orders.items():
         report.answer["faults"].append(entry(order, host.name) | {"text": order.text})

@@ -5,18 +5,17 @@ The limit belongs to the group, so it stays when the process is restarted. It en
 
 from __future__ import annotations
 
-import json
 import time
-from typing import Any
+from functools import partial
 
-from faultline.faults.injection import LastingInjection
 from faultline.faults.answers import Begun, Measured
-from faultline.faults.kind import FaultCommands, Kind
+from faultline.faults.injection import LastingInjection
+from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.report import NoEffectError
 from faultline.faults.targets import Target
-from provision.connect.contract import Connector
-from provision.connect.hosts import results_or_raise
+from provision.agent.faults.cpu import CpuShare, LimitCpu, MeasureCpu
+from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory import units
 from provision.inventory.units import Given
 from provision.reporting.exit_codes import UsageError
@@ -29,16 +28,16 @@ SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_a
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 
 
-def slow(request: FaultCall, kind: Kind, cpu: Given, to: Given, unmeasured: bool) -> Result[Begun]:
+def slow(request: FaultCall, cpu: Given, to: Given, unmeasured: bool) -> Result[Begun]:
     """A limit without an effect is a failure, unless it ended before the measurement did."""
-    with LastingInjection(request, kind) as fault:
+    with LastingInjection(request, SLOW) as fault:
         limits = _limits(fault, cpu, to)
         until = time.monotonic() + fault.seconds
-        fault.begin({target: _commands(target, limit) for target, limit in limits.items()})
+        fault.begin({target: _plan(target, limit) for target, limit in limits.items()})
 
-        def measure(connector: Connector, target: Target) -> Measured | None:
+        def measure(target: Target) -> Measured | None:
             try:
-                return _measure(connector, target)
+                return _measure(fault.hosts, target)
             except NoEffectError:
                 if time.monotonic() < until:
                     raise
@@ -70,7 +69,7 @@ def _limits(fault: LastingInjection, cpu: Given, to: Given) -> dict[Target, floa
         allowed = units.percent(1, 100 * min(results_or_raise(cores).values()))
         return dict.fromkeys(fault.targets, allowed.option("--cpu", cpu))
     percent, limits = units.percent(1, 99).option("--to", to), {}
-    for target, probed in fault.each(_probe, fault.targets).items():
+    for target, probed in fault.each(partial(_probe, fault.hosts), fault.targets).items():
         # The probe's processes may use several cores. A worker counts in one thread, so it cannot.
         current = min(100.0, probed["share"])
         fault.say(f"{target.label}: could use {current:.1f} % of one core now")
@@ -78,27 +77,18 @@ def _limits(fault: LastingInjection, cpu: Given, to: Given) -> dict[Target, floa
     return limits
 
 
-def _commands(target: Target, percent: float) -> FaultCommands:
-    set_limit = target.tool("cgroups", "set", target.group)
-    return FaultCommands(
-        text=f"limited to {percent:g} % of one core",
-        before=target.tool("cgroups", "get", target.group),
-        apply=f"{set_limit} {percent:g}",
-        heal=f'{set_limit} "$FAULT_BEFORE"',
-        inherit=True,
-    )
+def _plan(target: Target, percent: float) -> FaultPlan:
+    limit = LimitCpu(group=target.group, percent=percent)
+    return FaultPlan(f"limited to {percent:g} % of one core", limit)
 
 
-def _probe(connector: Connector, target: Target) -> Any:
-    """Measure the CPU time that the target's group gets, by a load in it."""
-    return json.loads(connector.run(target.tool("cgroups", "probe", target.group)).stdout)
+def _probe(hosts: Hosts, target: Target) -> CpuShare:
+    return hosts.call(target.host, MeasureCpu(program=target.name, group=target.group))
 
 
-def _measure(connector: Connector, target: Target) -> Measured:
+def _measure(hosts: Hosts, target: Target) -> Measured:
     """Raises NoEffectError."""
-    process = connector.run(target.process, check=False).stdout
-    family = _family(connector, target, process)
-    probed = _probe(connector, target)
+    probed = _probe(hosts, target)
     effect = Measured(
         host=target.host.name,
         target=target.name,
@@ -111,27 +101,12 @@ def _measure(connector: Connector, target: Target) -> Measured:
     limit = probed["limit"]
     if limit is None or probed["share"] > limit * TOLERANCE + TOLERANCE_POINTS:
         raise NoEffectError(f"the limit {limit} has no effect: {_in_words(effect)} was measured")
-    outside = process and int(process.split()[0]) not in probed["pids"]
-    # Another process means that it was restarted in between.
-    if outside and connector.run(target.process, check=False).stdout == process:
+    if probed["escaped"]:
         raise NoEffectError(
-            "runs outside its group, so nothing slows it down:"
-            f" fab logs --host {target.host.name} --process {target.name} says why"
+            f"The limit does not slow down {probed['escaped']}, which runs outside its group. Run"
+            f" `fab logs --host {target.host.name} --process {target.name}` to see why."
         )
-    # A process that has ended meanwhile may have left the group before the probe looked.
-    strays = {line for line in family if int(line.split()[0]) not in probed["pids"]}
-    if strays and (strays := strays & _family(connector, target, process)):
-        pid, _, name = min(strays).split(" ", 2)
-        raise NoEffectError(f"process {pid} ({name}) has left its group, so nothing slows it down")
     return effect
-
-
-def _family(connector: Connector, target: Target, process: str) -> set[str]:
-    """Return PID START NAME of each process of a user's own program."""
-    if not (target.is_own and process):
-        return set()
-    command = target.tool("faults.host", "family", process.split(maxsplit=1)[0])
-    return set(connector.run(command, check=False).stdout.splitlines())
 
 
 def _in_words(effect: Measured) -> str:

@@ -4,29 +4,22 @@ from __future__ import annotations
 
 import time
 
-from faultline.faults.injection import LastingInjection
 from faultline.faults.answers import Begun
-from provision.agent.programs.process_tree import STOP_SECONDS
-from faultline.faults.kind import FaultCommands, Kind
+from faultline.faults.injection import LastingInjection
+from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.options import FaultCall
-from faultline.faults.targets import Target
-from provision.host.supervisord.supervision import supervisorctl
+from provision.agent.faults.process import Stop
+from provision.agent.programs.process_tree import STOP_SECONDS
 from provision.reporting.result import Result
 
 STOP = Kind("stop", "stops", ends="start", lasts=True, loses_data=True, drawn_as="stop")
 STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="stop-redis")
 
 
-def stop(request: FaultCall, kind: Kind) -> Result[Begun]:
-    def commands(target: Target) -> FaultCommands:
-        # Redis may take minutes to save its data, and `halt` would not wait.
-        by_supervisord = f"{supervisorctl(target.folder)} stop {target.supervised}"
-        apply = target.halt() if target.is_own else by_supervisord
-        return FaultCommands("stopped", apply, heal=target.start)
-
-    with LastingInjection(request, kind) as fault:
+def stop(request: FaultCall) -> Result[Begun]:
+    with LastingInjection(request, STOP) as fault:
         began = time.monotonic()
-        fault.begin({target: commands(target) for target in fault.targets})
+        fault.begin({one: FaultPlan("stopped", Stop(program=one.name)) for one in fault.targets})
         took = time.monotonic() - began
         if took >= STOP_SECONDS and fault.targets[0].is_own:
             request.listener.warn(

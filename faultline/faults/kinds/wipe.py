@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from faultline.faults import remote
-from faultline.faults.injection import Injection
 from faultline.faults.answers import Hit, Wiped
-from faultline.faults.kind import FaultCommands, Kind
+from faultline.faults.injection import Injection
+from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
-from provision.connect.contract import Connector, run_as
+from provision.agent.faults.engine import EndFaults
+from provision.agent.faults.word_count import WipeRedis
 from provision.host import server_commands
 from provision.reporting.result import Result
 
@@ -21,22 +21,23 @@ READY_SECONDS = 30
 
 def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
     with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
-        orders = {one: fault.order(one, _commands(one), WIPE_SECONDS) for one in fault.targets}
+        wiping = WipeRedis(user=request.inventory.redis_user)
+        plan = FaultPlan("killed by SIGKILL, its files deleted", wiping)
+        orders = {target: fault.order(target, plan, WIPE_SECONDS) for target in fault.targets}
         lost = f"All that it holds is lost, on disk too. {_recovery_source(fault.targets)}."
         if request.dry_run:
             for target, order in orders.items():
                 fault.say(f"{target.label}: would be {order.text}. {lost}")
-                fault.say(f"  would run: {order.apply}")
             return fault.result()
         if not yes:
             names = " and ".join(target.host.name for target in orders)
             request.listener.confirm("wipe-redis", f"Wipe the Redis of {names}? {lost}")
 
-        def wipe(connector: Connector, target: Target) -> int:
-            process = remote.begin(connector, target.folder, orders[target])
-            remote.end(connector, target.folder, [orders[target].id])
-            connector.run(_load_functions(target), timeout=remote.BEGIN_SECONDS)
-            return int(process.split()[0])
+        def wipe(target: Target) -> int:
+            pid, _ = fault.hosts.call(target.host, orders[target])
+            fault.hosts.call(target.host, EndFaults(ids=[orders[target].id]))
+            fault.hosts.connector(target.host).run(_load_functions(target), timeout=90)
+            return int(pid)
 
         for target, pid in fault.each(wipe, orders).items():
             fault.answer["wiped"].append(Hit(host=target.host.name, target=target.name, pid=pid))
@@ -45,33 +46,10 @@ def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
         return fault.result()
 
 
-def _commands(target: Target) -> FaultCommands:
-    """Stop Redis and its process that may write a checkpoint, delete the files, then kill both.
-
-    So neither writes another file, and the next Redis finds none. Redis' user deletes the files: it
-    could have put a link among them.
-    """
-    signal = target.tool("faults.host", "signal")
-    user, files = target.inventory.redis_user, f"{target.folder}/redis/"
-    return FaultCommands(
-        text="killed by SIGKILL, its files deleted",
-        before=target.process,
-        apply=(
-            f"{signal} STOP $FAULT_BEFORE || exit 1; group=${{FAULT_BEFORE% *}};"
-            ' kill -s STOP -- "-$group";'
-            f" {run_as(user)}find {files} -mindepth 1 -delete; code=$?; sync {files};"
-            ' kill -s KILL -- "-$group"; exit $code'
-        ),
-        heal=f"{signal} KILL $FAULT_BEFORE || :",
-    )
-
-
 def _load_functions(target: Target) -> str:
     """Return a command that waits until Redis answers, and loads the functions that it has lost."""
-    config = f"{target.folder}/etc/wc.json"
-    wait = str(READY_SECONDS)
-    program = server_commands.admin(target.inventory)
-    return target.tool(program, "load", "--config", config, "--wait", wait)
+    admin = f"{target.folder}/env/bin/python -I -m {server_commands.admin(target.inventory)}"
+    return f"{admin} load --config {target.folder}/etc/wc.json --wait {READY_SECONDS}"
 
 
 def _recovery_source(targets: list[Target]) -> str:

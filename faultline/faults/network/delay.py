@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import shlex
 import time
 from dataclasses import replace
 from itertools import product
@@ -11,8 +9,8 @@ from itertools import product
 from faultline.faults.answers import Partitioned
 from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
-from faultline.faults.remote import ANSWER_SECONDS
 from faultline.faults.report import FaultReport, NoEffectError
+from provision.agent.probe import MeasureRoundTrips
 from provision.connect.hosts import Hosts, divided
 from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.model import Host
@@ -34,7 +32,7 @@ def for_kernels(
 
     def lacking(trial: str, names: set[str]) -> list[str]:
         def run(host: Host) -> int:
-            return hosts.connector(host).run(trial, check=False, timeout=ANSWER_SECONDS).exit_code
+            return hosts.connector(host).run(trial, check=False).exit_code
 
         codes, _ = divided(hosts.each(run, map(hosts.inventory.host, sorted(names))))
         return [name for name, code in codes.items() if code]
@@ -60,9 +58,7 @@ def measure(
 
     def row(host: Host) -> dict[str, float | None]:
         targets = {reachability.column(inventory, b.name, p): f"{b.address}:{p}" for b, p in ends}
-        words = [f"{inventory.folder(host)}/env/bin/python", "-I", "-m", "faults.host.round_trip"]
-        command = shlex.join([*words, f"{seconds:g}", *targets.values()])
-        times = json.loads(hosts.connector(host).run(command, timeout=ANSWER_SECONDS).stdout)
+        times = hosts.call(host, MeasureRoundTrips(targets=[*targets.values()], seconds=seconds))
         return {name: times[target] for name, target in targets.items()}
 
     rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))

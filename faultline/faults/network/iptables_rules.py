@@ -1,23 +1,24 @@
-"""partition: drops or delays packets between hosts.
+"""Work out the iptables rules and queues that each host needs for a partition.
 
 Cuts drop packets where they arrive, so that the sender gets no error, as with a broken cable.
 Rates and netem's delays apply where packets leave. NFQUEUE delays them where they arrive: packets
 that it holds on their way out would count against the sender's socket, and throttle TCP. A link
 between workers and a Redis is cut on the host of the workers, for their user only. On hosts reached
-by SSH its port is exempt, both ways.
+by SSH its port is exempt, both ways. provision/agent/faults/iptables.py applies the rules.
 """
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 
-from faultline.faults.kind import FaultCommands
+from faultline.faults.kind import FaultPlan
 from faultline.faults.network import stalls
-from provision.agent.faults.iptables import Queue, Rule, end_delay, put, refuse_second_delay, remove
 from faultline.faults.network.topology import Cuts
+from provision.agent.faults.iptables import Rule
+from provision.agent.faults.partition import Hold, Partition
+from provision.agent.faults.tc import Queue
 from provision.connect.factory import abilities
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
@@ -25,8 +26,6 @@ from provision.inventory.units import describe_duration
 
 #: Queue handles are this plus 12 bits of the fault's tag: the kernel uses 0, 1 and 8000 (hex) on.
 HANDLE = 0xE000
-#: A healing script begins with this and the ports of its partition, if that has any.
-PORTS = "# ports:"
 
 
 @dataclass(frozen=True)
@@ -68,12 +67,12 @@ def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     return _hosts(inventory, names)
 
 
-def commands(
+def plan(
     inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
-) -> FaultCommands:
-    """Return the commands for one of the affected hosts. `tag` has 6 hexadecimal digits."""
+) -> FaultPlan:
+    """Return the plan for one of the affected hosts. `tag` has 6 hexadecimal digits."""
     if not abilities(inventory).has_firewall:
-        return stalls.commands(inventory, host, spec.cuts, spec.links, name)
+        return stalls.plan(inventory, host, spec.cuts, spec.links, name)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
     receivers = _hosts(inventory, (b for a, b in spec.cuts if a == host.name))
     replicas = _hosts(inventory, (b for a, b in spec.links if a == host.name))
@@ -86,7 +85,7 @@ def commands(
             rules += _exempt(inventory, host, senders, "filter", "INPUT")
             drops = [f"{match} {lost or ''} -j DROP" for match in matches]
             rules += [
-                Rule("filter", "INPUT", f"-s {peer.address} {drop}")
+                Rule(table="filter", hook="INPUT", text=f"-s {peer.address} {drop}")
                 for peer in senders
                 for drop in drops
             ]
@@ -94,45 +93,41 @@ def commands(
         if replicas:
             user, port = inventory.worker_user, inventory.redis.port
             match = f"-p tcp --dport {port} -m owner --uid-owner {user} {lost or ''} -j DROP"
-            rules += [Rule("filter", "OUTPUT", f"-d {peer.address} {match}") for peer in replicas]
+            rules += [
+                Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match}")
+                for peer in replicas
+            ]
             texts.append(_text(spec, f"packets of workers to Redis of {_names(replicas)}"))
     if spec.shaped and receivers:
         handle = f"{HANDLE | int(tag[:3], 16):x}"
         delay = 0.0 if spec.by_nfqueue else spec.delay
-        queue = Queue(handle, host.address, spec.rate, delay, spec.jitter)
+        queue = Queue(
+            handle=handle, address=host.address, rate=spec.rate, delay=delay, jitter=spec.jitter
+        )
         rules += _exempt(inventory, host, receivers, "mangle", "OUTPUT")
         classes = [f"{match} -j CLASSIFY --set-class {handle}:1" for match in matches]
         rules += [
-            Rule("mangle", "OUTPUT", f"-d {peer.address} {text}")
+            Rule(table="mangle", hook="OUTPUT", text=f"-d {peer.address} {text}")
             for peer in receivers
             for text in classes
         ]
         limits = [f"at most {spec.rate}"] if spec.rate else []
         limits += [_delayed(spec)] if delay else []
         texts.append(f"{packets} to {_names(receivers)}: {', '.join(limits)}")
-    cluster = inventory.cluster.name
-    ports = f"{PORTS} {' '.join(map(str, spec.ports))}\n" if spec.ports else ""
-    before, release = ":", ""
+    hold = None
     if spec.by_nfqueue and senders:
         rules += _exempt(inventory, host, senders, "mangle", "INPUT")
-        # Without its process the queue lets all packets pass.
-        hold = "-j NFQUEUE --queue-num ${FAULT_BEFORE#* } --queue-bypass"
         rules += [
-            Rule("mangle", "INPUT", f"-s {peer.address} {match} {hold}")
+            Rule(table="mangle", hook="INPUT", text=f"-s {peer.address} {match} -j NFQUEUE")
             for peer in senders
             for match in matches
         ]
         texts.append(f"{packets} from {_names(senders)}: {_delayed(spec)}")
-        words = [f"{inventory.folder(host)}/env/bin/python", "-I", "-m", "faults.host.delay", name]
-        start = shlex.join([*words, *map(str, (seconds, spec.delay, spec.jitter))])
-        checks = [refuse_second_delay(cluster, peer.name, peer.address) for peer in senders]
-        before, release = "\n".join([*checks, start]), f"{end_delay(name)}\n"
-    return FaultCommands(
-        text="; ".join(texts),
-        before=before,
-        apply=put(cluster, name, rules, queue),
-        heal=ports + release + remove(cluster, name, rules, queue),
-    )
+        addresses = {peer.name: peer.address for peer in senders}
+        hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
+    cluster = inventory.cluster.name
+    fault = Partition(cluster=cluster, rules=rules, ports=spec.ports, queue=queue, hold=hold)
+    return FaultPlan("; ".join(texts), fault)
 
 
 def _exempt(
@@ -148,16 +143,10 @@ def _exempt(
     if hook == "OUTPUT":
         own, other, side = ("--sport", "--dport", "-d")
     return [
-        Rule(table, hook, f"{side} {peer.address} -p tcp {option} {port} -j RETURN")
+        Rule(table=table, hook=hook, text=f"{side} {peer.address} -p tcp {option} {port} -j RETURN")
         for peer in peers
         for option, port in ((own, target(host).port), (other, target(peer).port))
     ]
-
-
-def ports_of(heal: str) -> list[int]:
-    """Return the ports that a fault has cut, by its healing script."""
-    first = heal.partition("\n")[0]
-    return list(map(int, first.removeprefix(PORTS).split())) if first.startswith(PORTS) else []
 
 
 def _packets(ports: tuple[int, ...]) -> str:

@@ -6,14 +6,10 @@ connection, and so is another port: a refusal is an answer.
 
 from __future__ import annotations
 
-import json
-import os
-import shlex
 import time
-from collections.abc import Iterable
-from errno import ECONNREFUSED
+from collections.abc import Container, Iterable
 
-from provision.connect.contract import Connector
+from provision.agent.probe import Probe, describe
 from provision.connect.factory import abilities
 from provision.connect.hosts import Hosts, divided
 from provision.host.layout import cuts_folder
@@ -23,35 +19,21 @@ from provision.inventory.model import Host, Inventory
 ANSWER_SECONDS = 1.5
 #: Time limit for all hosts to be connected, seconds.
 PROOF_SECONDS = 6.0
+REDIS_DOWN = "connection refused: Redis does not run (fab status)"
 
 #: Reasons why a host does not reach others, by their `column`; "" for those that it reaches.
 Row = dict[str, str]
 
 
-def row(
-    connector: Connector,
-    inventory: Inventory,
-    host: Host,
-    seconds: float = ANSWER_SECONDS,
-    ports: Iterable[int] = (),
-) -> Row:
-    """Measure the row of one host, which includes the host itself. Raises ConnectorError."""
-    python = f"{inventory.folder(host)}/env/bin/python"
-    command = [python, "-I", "-m", "faults.host.probe", f"{seconds:g}", *targets(inventory, ports)]
-    command += cuts(inventory, host)
-    run = connector.run(shlex.join(command), user=inventory.worker_user, timeout=30)
-    return of_probe(inventory, json.loads(run.stdout))
-
-
-def targets(inventory: Inventory, ports: Iterable[int] = ()) -> list[str]:
-    """Return each ADDRESS:PORT to which hosts connect: by default to the port of Redis."""
+def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int] = ()) -> Probe:
+    """Return the request that has a host connect to all hosts, by default to the port of Redis."""
     numbers = tuple(ports) or (inventory.redis.port,)
-    return [f"{host.address}:{port}" for host in inventory.hosts for port in numbers]
-
-
-def cuts(inventory: Inventory, host: Host) -> list[str]:
-    """Return the last argument of a host's probe: none if it has a firewall."""
-    return [] if abilities(inventory).has_firewall else [cuts_folder(inventory.folder(host))]
+    return Probe(
+        targets=[f"{peer.address}:{port}" for peer in inventory.hosts for port in numbers],
+        seconds=seconds,
+        user=inventory.worker_user,
+        cuts="" if abilities(inventory).has_firewall else cuts_folder(inventory.folder(host)),
+    )
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:
@@ -75,20 +57,27 @@ def matrix(
     hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Iterable[int] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure the rows of all hosts. Return them, and the errors of hosts that did not answer."""
-    return divided(
-        hosts.each(lambda host: row(hosts.connector(host), hosts.inventory, host, seconds, ports))
-    )
+    inventory = hosts.inventory
+
+    def row(host: Host) -> Row:
+        return of_probe(inventory, hosts.call(host, probe(inventory, host, seconds, ports)))
+
+    return divided(hosts.each(row))
 
 
-def proof(hosts: Hosts, ports: Iterable[int] = ()) -> tuple[dict[str, Row], dict[str, Exception]]:
+def proof(
+    hosts: Hosts, ports: Iterable[int] = (), stopped: Container[str] = ()
+) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Repeat `matrix` until all hosts are connected, for at most PROOF_SECONDS.
 
-    A Redis may be starting.
+    A Redis may be starting, except on the hosts where a fault keeps it `stopped`.
     """
     end = time.monotonic() + PROOF_SECONDS
     while True:
         rows, failed = matrix(hosts, ports=ports)
-        if not (failed or missing(rows)) or time.monotonic() > end:
+        cells = ((to, reason) for row in rows.values() for to, reason in row.items() if reason)
+        is_final = all(to in stopped and reason == REDIS_DOWN for to, reason in cells)
+        if (is_final and not failed) or time.monotonic() > end:
             return rows, failed
 
 
@@ -127,7 +116,7 @@ def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
     return ["".join(word.ljust(width) for word in line).rstrip() for line in lines]
 
 
-def _reason(answer: str, has_redis: bool) -> str:
-    if answer == os.strerror(ECONNREFUSED):
-        return "connection refused: Redis does not run (fab status)" if has_redis else ""
-    return answer
+def _reason(error: str, has_redis: bool) -> str:
+    if error == "ECONNREFUSED":
+        return REDIS_DOWN if has_redis else ""
+    return describe(error)

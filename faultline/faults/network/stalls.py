@@ -5,8 +5,9 @@ Both ends of a cut get a file for it. No other program is affected.
 
 from __future__ import annotations
 
-from faultline.faults.kind import FaultCommands
+from faultline.faults.kind import FaultPlan
 from faultline.faults.network.topology import Cuts
+from provision.agent.faults.partition import StallClients
 from provision.connect.factory import abilities
 from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder
@@ -34,8 +35,8 @@ def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool 
     return f"hosts that are plain processes have no firewall to {what}; {REMEDY}"
 
 
-def commands(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultCommands:
-    """Return the commands for one end of the cuts or links of the partition called `name`."""
+def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultPlan:
+    """Return the plan for one end of the cuts or links of the partition called `name`."""
     folder, files = cuts_folder(inventory.folder(host)), []
     peers: dict[str, list[str]] = {}
     for peer in inventory.hosts:
@@ -45,8 +46,5 @@ def commands(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: st
         if calls or answers:
             lost = "connection to" if calls and answers else "calls to" if calls else "answers from"
             peers.setdefault(lost, []).append(peer.name)
-    return FaultCommands(
-        text="; ".join(f"no {lost} {', '.join(names)}" for lost, names in peers.items()),
-        apply=f"mkdir -p -m 755 {folder} && touch {' '.join(files)}",
-        heal=f"rm -f {' '.join(files)}",
-    )
+    text = "; ".join(f"no {lost} {', '.join(names)}" for lost, names in peers.items())
+    return FaultPlan(text, StallClients(files=files))

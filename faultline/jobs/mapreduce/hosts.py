@@ -6,7 +6,7 @@ import json
 
 import msgspec
 
-from faultline.wc_client.hosts import Answer, WordCountHosts
+from faultline.wc_client.hosts import Answer, JobHosts
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
 from wc.jobs.tasks import Tasks
@@ -17,7 +17,7 @@ def has_output_here(inventory: Inventory, output: str) -> bool:
     return abilities(inventory).is_local and "://" not in output
 
 
-def ask(cluster: WordCountHosts, command: str, tasks: Tasks, job: str = "") -> Answer:
+def ask(cluster: JobHosts, command: str, tasks: Tasks, job: str = "") -> Answer:
     """Run a command on the first host that answers. Raises HostError.
 
     ``job``: the name of the reduce tasks' job.

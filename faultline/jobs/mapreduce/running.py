@@ -27,7 +27,7 @@ from faultline.jobs.progress.recording import try_to_record
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.runs import recorded
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.result import Listener
 from wc.jobs.tasks import Tasks
@@ -44,10 +44,7 @@ class IncompleteJobError(CommandError):
 
 
 def run(
-    cluster: WordCountHosts,
-    request: MapReduceRequest,
-    listener: Listener,
-    begun: Callable[[], None],
+    cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: Callable[[], None]
 ) -> Answer:
     """Run a map-reduce job. Returns a summary (wc/mapreduce/summary.py).
 
@@ -123,7 +120,7 @@ def run(
 
 @contextmanager
 def _cleanup_on_error(
-    cluster: WordCountHosts, request: MapReduceRequest, *, resumed: bool
+    cluster: JobHosts, request: MapReduceRequest, *, resumed: bool
 ) -> Iterator[Callable[[], None]]:
     """Delete the intermediate files after an error, unless workers may still use them.
 
@@ -147,7 +144,7 @@ def _cleanup_on_error(
         raise
 
 
-def _inputs(cluster: WordCountHosts, request: MapReduceRequest, listener: Listener) -> list[Row]:
+def _inputs(cluster: JobHosts, request: MapReduceRequest, listener: Listener) -> list[Row]:
     listings = plan(cluster, request.input, "whitespace", True, report=listener.say)
     return [row for listing in listings.values() for row in listing]
 
@@ -170,9 +167,7 @@ def _options(
     )
 
 
-def _conclude(
-    cluster: WordCountHosts, job: SubmittedJob, progress: Progress, listener: Listener
-) -> None:
+def _conclude(cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener) -> None:
     """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
     data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data))
@@ -187,7 +182,7 @@ def _conclude(
         )
 
 
-def _counters(cluster: WordCountHosts, job: str) -> list[tuple[str, int]]:
+def _counters(cluster: JobHosts, job: str) -> list[tuple[str, int]]:
     answer = cluster.first(
         lambda host: cluster.ask(host, "top", "--job", job, "--limit", "0"),
         cluster.inventory.replicas,

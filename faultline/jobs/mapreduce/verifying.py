@@ -8,12 +8,12 @@ from pathlib import Path
 from faultline.history.verdict import UNKNOWN, Verdict
 from faultline.jobs.mapreduce import output
 from faultline.jobs.mapreduce.hosts import ask, has_output_here
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
 
 
-def verify(cluster: WordCountHosts, spec: JobSpec, report: Callable[[str], None]) -> Answer:
+def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> Answer:
     """Return {"verdict", "output", "parts": their number, "differences": [part], "reason"}.
 
     The verdicts are those of other jobs (counts/comparison.py). ``report`` is called with the

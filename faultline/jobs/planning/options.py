@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from faultline.jobs import option_values
+from faultline.jobs import option_values as allowed
 from faultline.jobs.planning import commit_variants, input_patterns
 from faultline.jobs.planning.specifying import JobRequest
 from provision.connect.factory import abilities
@@ -36,7 +36,7 @@ def job_request(
         raise UsageError(
             f"{option}: a job keeps what it was started with; leave it out of --update"
         )
-    repair = option_values.REPAIR.optional("--repair", repair, None)
+    repair = allowed.REPAIR.optional("--repair", repair, None)
     if not inputs and not name:
         raise UsageError("--input is missing: name the files to count, --input '/path/*.txt'")
     if local and abilities(inventory).is_local:
@@ -53,18 +53,18 @@ def job_request(
     return JobRequest(
         input=input_patterns.joined(inputs),
         name=name or "",
-        tokenizer=option_values.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer),
-        encoding_errors=option_values.ENCODING_ERRORS.option(
+        tokenizer=allowed.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer),
+        encoding_errors=allowed.ENCODING_ERRORS.option(
             "--encoding-errors", encoding_errors or defaults.encoding_errors
         ),
-        split_size=option_values.SPLIT_SIZE.option(
+        split_size=allowed.SPLIT_SIZE.option(
             "--split-size", defaults.split_size if split_size is None else split_size
         ),
         shared=defaults.shared_files and not local,
         speculate=not no_speculation,
         write_quorum=count(1, len(inventory.replicas)).optional("--write-quorum", write_quorum, 0),
         workers=count(1, all_workers).optional("--workers", workers, 0),
-        publish=option_values.PUBLISH.optional("--publish", publish, None),
+        publish=allowed.PUBLISH.optional("--publish", publish, None),
         commit=commit_variants.option(commit, inventory, publish=publish, update=update),
         repair=repair if len(inventory.replicas) > 1 else None,  # one replica needs no repair
     )

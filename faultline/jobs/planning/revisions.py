@@ -20,7 +20,7 @@ from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, WordCountHosts
+from faultline.wc_client.hosts import Answer, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.reporting.formats import format_inputs, plural
@@ -52,7 +52,7 @@ class Revision:
         return self != Revision(maybe_changed=self.maybe_changed)
 
 
-def retract(cluster: WordCountHosts, name: str, pattern: str) -> tuple[JobSpec, Revision]:
+def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision]:
     """Retract the counts of the files that match. Raises JobError, HostError."""
     spec = require(cluster, name)
     _require_revisable(spec)
@@ -67,7 +67,7 @@ def retract(cluster: WordCountHosts, name: str, pattern: str) -> tuple[JobSpec, 
     return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
 
 
-def update(cluster: WordCountHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
+def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
     """Count files that are new or changed, retract those changed or deleted.
 
     If nothing changed, no revision is made. Raises JobError, HostError.
@@ -83,13 +83,13 @@ def update(cluster: WordCountHosts, request: JobRequest) -> tuple[JobSpec, Revis
     return spec, _revise(cluster, spec, counted, retracted, added, changes)
 
 
-def changes_since(cluster: WordCountHosts, spec: JobSpec) -> Revision:
+def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
     """Return how many files are new, changed or deleted since the job's count. Raises HostError."""
     *_, changes = _compare(cluster, spec)
     return changes
 
 
-def maybe_replaced(cluster: WordCountHosts, spec: JobSpec) -> list[str]:
+def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
     """Return the files that may have changed since they were counted, though their size and time
     are the same. Raises HostError."""
     answers = _files(cluster, spec).values()
@@ -97,7 +97,7 @@ def maybe_replaced(cluster: WordCountHosts, spec: JobSpec) -> list[str]:
 
 
 def _compare(
-    cluster: WordCountHosts, spec: JobSpec
+    cluster: JobHosts, spec: JobSpec
 ) -> tuple[dict[str, Answer], dict[str, list[str]], dict[str, list[Row]], Revision]:
     """Compare a job's counted files with those on disk.
 
@@ -187,7 +187,7 @@ def _revisions(counted: dict[str, Answer]) -> set[int]:
     return {answer["revision"] for answer in counted.values()}
 
 
-def _files(cluster: WordCountHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
+def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
     """Return each origin's counted files: all, or those that match. Raises HostError."""
     globs = without_secrets(globs)
     stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)
@@ -210,7 +210,7 @@ def _require_revisable(spec: JobSpec) -> None:
 
 
 def _revise(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     counted: dict[str, Answer],
     retracted: dict[str, list[str]],
@@ -257,7 +257,7 @@ def _require_deltas(spec: JobSpec, files: int) -> None:
         )
 
 
-def _require_counts(cluster: WordCountHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
+def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
     """Raise JobError if a base contains splits to retract, and no host still has their counts.
 
     Without these counts, they cannot be subtracted from the base.

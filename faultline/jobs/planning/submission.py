@@ -18,7 +18,7 @@ from faultline.jobs.planning.plan_files import plan
 from faultline.jobs.planning.specifying import JobRequest, require_good_name, require_same, specify
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
@@ -43,7 +43,7 @@ class SubmittedJob:
 
 
 def start(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     request: JobRequest,
     begun: Callable[[str], None],
     delete: Callable[[str], None] | None = None,
@@ -89,7 +89,7 @@ def start(
     return SubmittedJob(spec, attached=False)
 
 
-def _activate_others(cluster: WordCountHosts, job: Submission) -> None:
+def _activate_others(cluster: JobHosts, job: Submission) -> None:
     """Activate a job that has started on its first origin. Raises HostError.
 
     If two controllers start a job of the same name, the first origin decides: the one that
@@ -108,7 +108,7 @@ def _activate_others(cluster: WordCountHosts, job: Submission) -> None:
 
 
 def files_by_origin(
-    cluster: WordCountHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
+    cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> dict[str, list[Row]]:
     """Return each origin's files: a share if all hosts see the same files, else its own.
 
@@ -151,14 +151,14 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 
 
 def prepare(
-    cluster: WordCountHosts, job: Submission, origins: Iterable[str]
+    cluster: JobHosts, job: Submission, origins: Iterable[str]
 ) -> dict[str, Answer | HostError]:
     """Store the job durably on these origins, without starting it. Returns answers by host."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
 
 
-def prepare_silent(cluster: WordCountHosts, job: Submission, names: job_names.Names | None) -> None:
+def prepare_silent(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
     """Prepare the origins that did not tell their names, before all others. Raises HostError.
 
     Such a host may have begun a job of this name and then gone down. The others must not replace
@@ -169,7 +169,7 @@ def prepare_silent(cluster: WordCountHosts, job: Submission, names: job_names.Na
 
 
 def activate(
-    cluster: WordCountHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
+    cluster: JobHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
 ) -> dict[str, Answer | HostError]:
     """Start a prepared job on these origins, or all, unless it has started there."""
     words = ("activate", "--job", spec.name, "--created", repr(spec.created))

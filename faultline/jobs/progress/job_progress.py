@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from faultline.jobs.state.job_state import JobState, ask, job_state, merge_wait_reasons
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
 
@@ -132,7 +132,7 @@ class Progress:
 
 
 def follow(
-    cluster: WordCountHosts, spec: JobSpec, report: Callable[[Progress], None], *, anew: bool = True
+    cluster: JobHosts, spec: JobSpec, report: Callable[[Progress], None], *, anew: bool = True
 ) -> Progress:
     """Report progress until the job has ended on every origin that answers.
 
@@ -193,7 +193,7 @@ def follow(
     return progress
 
 
-def current_progress(cluster: WordCountHosts, spec: JobSpec) -> Progress:
+def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
     """Return the current progress of a job, without following it."""
 
     def ask_origin(host: Host) -> Answer:
@@ -205,7 +205,7 @@ def current_progress(cluster: WordCountHosts, spec: JobSpec) -> Progress:
 
 
 def _follow_origin(
-    cluster: WordCountHosts, host: Host, job: str, progress: Progress, stop: threading.Event
+    cluster: JobHosts, host: Host, job: str, progress: Progress, stop: threading.Event
 ) -> None:
     origins = progress.origins
     while not stop.is_set():

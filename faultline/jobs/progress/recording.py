@@ -22,7 +22,7 @@ from faultline.runs import recorded
 from faultline.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
 from faultline.runs.recorded import RunData
 from faultline.runs.seconds import PARTS, csv_text, merged, seconds
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.build.cache import version
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
@@ -34,7 +34,7 @@ if TYPE_CHECKING:  # slow to import
 
 
 def try_to_record(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     figures: Mapping[str, Any],
     listener: Listener,
@@ -53,7 +53,7 @@ def try_to_record(
 
 
 def record(
-    cluster: WordCountHosts,
+    cluster: JobHosts,
     spec: JobSpec,
     figures: Mapping[str, Any],
     start: float | None = None,
@@ -109,7 +109,7 @@ def record(
     return runs.add(run, files, inventory.runs.keep)
 
 
-def record_now(cluster: WordCountHosts, spec: JobSpec) -> Path:
+def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
     """Record the run of a job that nobody has followed, as far as it is. Raises RunError."""
     progress = job_progress.current_progress(cluster, spec)
     return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
@@ -130,7 +130,7 @@ def note_verdict(
         listener.warn(f"warning: verdict not recorded: {error}")
 
 
-def _shed(cluster: WordCountHosts, spec: JobSpec) -> dict[str, str]:
+def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:
     """Return {file name: text} for the list of dropped files; {} if the stream drops none."""
     if not spec.stream or spec.stream.policy != "shed":
         return {}

@@ -7,7 +7,7 @@ from statistics import median
 from typing import NamedTuple, TypedDict
 
 from faultline.runs.recorded import ANSWER_SECONDS, RunData
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.formats import columns, format_size
 from wc.core.records import Snapshot
 
@@ -61,7 +61,7 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
     return workers
 
 
-def of_run(cluster: WordCountHosts, job: str, run: RunData) -> list[Worker]:
+def of_run(cluster: JobHosts, job: str, run: RunData) -> list[Worker]:
     """Return the workers of a job that has ended, on the hosts that answer."""
     answers = cluster.on_all(
         lambda host: cluster.ask(host, "work", "--job", job, timeout=ANSWER_SECONDS),

@@ -6,13 +6,12 @@ import json
 
 from faultline.jobs.state import job_names
 from faultline.jobs.state.job_names import JobError, Names
-from faultline.wc_client.hosts import HostError, WordCountHosts
-from provision.connect.hosts import results_or_raise
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec, SpecError
 
 
-def find(cluster: WordCountHosts, name: str = "") -> JobSpec | None:
+def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
     """Return the specification of the named or latest job; None if no reachable host has one.
 
     The name of a deleted job finds the job that was started under this name afterwards.
@@ -20,7 +19,7 @@ def find(cluster: WordCountHosts, name: str = "") -> JobSpec | None:
     return look_up(cluster, name)[0]
 
 
-def look_up(cluster: WordCountHosts, name: str) -> tuple[JobSpec | None, Names | None]:
+def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]:
     """Return what ``find`` does, and also all names if no job has exactly this name."""
     if spec := _find(cluster, name):
         return spec, None
@@ -29,12 +28,9 @@ def look_up(cluster: WordCountHosts, name: str) -> tuple[JobSpec | None, Names |
     return (_find(cluster, later) if later else None), names
 
 
-def _find(cluster: WordCountHosts, name: str) -> JobSpec | None:
-    origins = cluster.inventory.origins
-    results = cluster.on_all(lambda host: cluster.ask(host, "job", "--job", name), origins)
+def _find(cluster: JobHosts, name: str) -> JobSpec | None:
+    results = cluster.ask_each(cluster.inventory.origins, "job", "--job", name)
     specs = [spec for spec in results.values() if not isinstance(spec, HostError) and spec]
-    if not specs and all(isinstance(spec, HostError) for spec in results.values()):
-        results_or_raise(results)
     try:
         found = [JobSpec.from_json(json.dumps(spec)) for spec in specs]
     except SpecError as error:
@@ -42,7 +38,7 @@ def _find(cluster: WordCountHosts, name: str) -> JobSpec | None:
     return max(found, key=lambda spec: spec.created, default=None)
 
 
-def require(cluster: WordCountHosts, name: str = "") -> JobSpec:
+def require(cluster: JobHosts, name: str = "") -> JobSpec:
     """Return a job's specification, as ``find`` does. Raises JobError if there is none."""
     spec, names = look_up(cluster, name)
     if spec is None:
@@ -51,7 +47,7 @@ def require(cluster: WordCountHosts, name: str = "") -> JobSpec:
     return spec
 
 
-def all_origins(cluster: WordCountHosts, spec: JobSpec) -> list[Host]:
+def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
     """Return all origins of a job. Raises JobError if one was removed from the inventory."""
     hosts = cluster.origins(spec)
     if removed := set(spec.origins) - {host.name for host in hosts}:

@@ -9,8 +9,7 @@ from typing import TypedDict
 
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ENDED, JobState, job_state, unanswered
-from faultline.wc_client.hosts import Answer, HostError, WordCountHosts
-from provision.connect.hosts import results_or_raise
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from wc.core.records import HostState, ListedJob
 
 
@@ -40,12 +39,10 @@ class Listing:
     """The origins of each job."""
 
 
-def ask(cluster: WordCountHosts) -> Listing:
+def ask(cluster: JobHosts) -> Listing:
     """Return all jobs. Raises HostError if no host answers."""
-    results = cluster.on_all(lambda host: cluster.ask(host, "jobs"), cluster.inventory.replicas)
+    results = cluster.ask_each(cluster.inventory.replicas, "jobs")
     reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
-    if not reached:
-        results_or_raise(results)
     by_job: dict[str, dict[str, ListedJob]] = {}
     for host, answer in reached.items():
         for job in answer["jobs"]:
@@ -104,16 +101,12 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
         raise JobError(f"job {name} has ended ({state}); fab delete-job --job {name} deletes it")
 
 
-def delete(cluster: WordCountHosts, listing: Listing, names: list[str]) -> dict[str, str]:
+def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:
     """Delete these jobs on all hosts. Returns {host: reason} for hosts that delete them later.
 
     Raises HostError if no host could delete them.
     """
     request = json.dumps({name: listing.origins[name] for name in names})
-    results = cluster.on_all(
-        lambda host: cluster.ask(host, "delete", stdin=request), cluster.inventory.replicas
-    )
-    if all(isinstance(answer, HostError) for answer in results.values()):
-        results_or_raise(results)
+    results = cluster.ask_each(cluster.inventory.replicas, "delete", stdin=request)
     later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
     return {name: reason for name, reason in later.items() if reason}

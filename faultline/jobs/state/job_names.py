@@ -15,8 +15,7 @@ import time
 from dataclasses import dataclass
 from itertools import count
 
-from faultline.wc_client.hosts import HostError, WordCountHosts
-from provision.connect.hosts import results_or_raise
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.exit_codes import CommandError
 
 #: Maximum number of names in a message.
@@ -41,12 +40,10 @@ class Names:
     """Hosts that did not answer, and may have other jobs."""
 
 
-def ask(cluster: WordCountHosts) -> Names:
+def ask(cluster: JobHosts) -> Names:
     """Return the names of all jobs. Raises HostError if no host answers."""
-    results = cluster.on_all(lambda host: cluster.ask(host, "names"), cluster.inventory.origins)
+    results = cluster.ask_each(cluster.inventory.origins, "names")
     reached = [answer for answer in results.values() if not isinstance(answer, HostError)]
-    if not reached:
-        results_or_raise(results)
     deleted = {name for answer in reached for name in answer["deleted"]}
     jobs = dict.fromkeys(name for answer in reached for name in answer["jobs"])
     silent = tuple(name for name, answer in results.items() if isinstance(answer, HostError))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
@@ -104,9 +104,7 @@ class JobState:
         return sum(origin["applied"] for origin in self.origins.values())
 
 
-def ask(
-    cluster: WordCountHosts, name: str, hosts: Iterable[Host] | None = None
-) -> dict[str, HostState]:
+def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
     """Ask each replica's host, or each of `hosts`, about its replica and the job."""
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
     answers = _ask(cluster, name, selected)
@@ -120,7 +118,7 @@ def ask(
     return answers
 
 
-def _ask(cluster: WordCountHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
+def _ask(cluster: JobHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
     results = cluster.on_all(lambda host: cluster.ask(host, "state", "--job", name), selected)
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer

@@ -24,7 +24,7 @@ from faultline.jobs.stream.starting import start
 from faultline.jobs.stream.view import in_ms
 from faultline.runs import recorded
 from faultline.runs.seconds import Row
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.reporting.formats import plural
 from provision.reporting.result import Listener
 
@@ -43,7 +43,7 @@ class Trial(TypedDict):
 
 
 def find(
-    cluster: WordCountHosts, request: JobRequest, listener: Listener
+    cluster: JobHosts, request: JobRequest, listener: Listener
 ) -> tuple[float, float, list[Trial]]:
     """Return what `search` does, and all trials."""
     trials: list[Trial] = []
@@ -70,7 +70,7 @@ def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
     return kept_up, too_much
 
 
-def _try(cluster: WordCountHosts, request: JobRequest, rate: float) -> Trial:
+def _try(cluster: JobHosts, request: JobRequest, rate: float) -> Trial:
     assert request.stream  # noqa: S101 - narrows the type
     stream = structs.replace(request.stream, policy="block")
     stream = rescheduled(stream, rate=rate, seconds=TRIAL_SECONDS, loop=True)

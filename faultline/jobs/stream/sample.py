@@ -10,7 +10,7 @@ from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.jobs.stream import starting
 from faultline.jobs.stream.options import DEFAULT_BYTES
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.connect.factory import abilities
 from provision.connect.hosts import results_or_raise
 from wc.jobs.manifests.schedule import Schedule
@@ -22,7 +22,7 @@ RATE, SECONDS = 8, 150
 NAME = re.compile(r"sample-(\d+)")
 
 
-def running(cluster: WordCountHosts) -> str:
+def running(cluster: JobHosts) -> str:
     """Return the name of the latest sample if it has not ended, else "". Raises HostError."""
     for name in reversed([name for name in job_names.ask(cluster).jobs if NAME.fullmatch(name)]):
         if "/.sample/" in finding.require(cluster, name).input:  # else a user chose the name
@@ -31,7 +31,7 @@ def running(cluster: WordCountHosts) -> str:
     return ""
 
 
-def start(cluster: WordCountHosts, request: JobRequest) -> JobSpec:
+def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
     """Start a sample with these options. Returns its specification. Raises JobError, HostError."""
     origins = cluster.inventory.origins
     # The text is in a host's own folder, which other machines do not see.

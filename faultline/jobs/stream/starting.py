@@ -14,14 +14,14 @@ from faultline.jobs.planning.specifying import JobRequest, require_good_name, sp
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream.options import rescheduled
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from provision.connect.hosts import results_or_raise
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
 
 
 def start(
-    cluster: WordCountHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
+    cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> JobSpec:
     """Start a stream. Returns its specification. Raises JobError, HostError.
 
@@ -46,7 +46,7 @@ def start(
     return spec
 
 
-def _require_free(cluster: WordCountHosts, name: str) -> None:
+def _require_free(cluster: JobHosts, name: str) -> None:
     """Raise JobError if a job has this name."""
     require_good_name(name)
     if existing := finding.find(cluster, name):
@@ -56,7 +56,7 @@ def _require_free(cluster: WordCountHosts, name: str) -> None:
         )
 
 
-def _require_watchable(cluster: WordCountHosts, folder: str) -> None:
+def _require_watchable(cluster: JobHosts, folder: str) -> None:
     """Raise HostError unless the host that will watch the folder can do so: the first by name."""
     watcher = min(cluster.inventory.origins, key=lambda host: host.name)
     cluster.ask(watcher, "check-folder", "--folder", folder)

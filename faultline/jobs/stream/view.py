@@ -11,11 +11,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
-from faultline.faults.remote import InForce, in_force
 from faultline.jobs.progress.job_progress import Progress
 from faultline.jobs.progress.progress_bar import repair_notice
 from faultline.runs.seconds import PERCENTILES, merged, percentile
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import JobHosts
+from provision.agent.faults.engine import ActiveFault, ListFaults
+from provision.connect.hosts import divided
 from provision.reporting.formats import format_size, plural
 from wc.jobs.spec import JobSpec
 
@@ -35,7 +36,7 @@ class StreamView:
         self._stream = spec.stream
         self._name, self._notice = spec.name, ""
         self._samples: dict[str, list[dict[str, Any]]] = {}
-        self.faults: list[InForce] = []
+        self.faults: list[tuple[str, ActiveFault]] = []
 
     def update(self, progress: Progress) -> bool:
         """Take over new samples. Returns True if there were any."""
@@ -117,10 +118,10 @@ class StreamView:
         if now["waits"]:
             rows.append(f"waits     {now['waits']}")
         rows += filter(None, [self._notice])
-        for fault in self.faults[:SHOWN_FAULTS]:
+        for host, fault in self.faults[:SHOWN_FAULTS]:
             target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
             left = f"{fault['seconds_left']:.0f} s left"
-            rows.append(f"fault     {fault['host']}{target}: {fault['text']}, {left}")
+            rows.append(f"fault     {host}{target}: {fault['text']}, {left}")
         if more := len(self.faults[SHOWN_FAULTS:]):
             rows.append(f"          and {more} more")
         return rows
@@ -131,9 +132,7 @@ def in_ms(value: float | None) -> str:
 
 
 @contextmanager
-def reporter(
-    cluster: WordCountHosts, spec: JobSpec, out: TextIO
-) -> Iterator[Callable[[Progress], None]]:
+def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows each progress update."""
     view, stop = StreamView(spec), threading.Event()
     if not out.isatty():
@@ -153,11 +152,8 @@ def reporter(
 
     def update_faults() -> None:
         while not stop.wait(FAULTS_SECONDS):
-            answers = cluster.on_all(
-                lambda host: in_force(cluster.connector(host), cluster.inventory.folder(host))
-            )
-            by_host = [faults for faults in answers.values() if not isinstance(faults, HostError)]
-            view.faults = [fault for faults in by_host for fault in faults]
+            by_host, _ = divided(cluster.each(lambda host: cluster.call(host, ListFaults())))
+            view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
 
     threading.Thread(target=update_faults, name="faults", daemon=True).start()
     try:

@@ -11,7 +11,7 @@ from faultline.jobs.state.job_state import StateFigures, facts_of, job_state, la
 from faultline.observe.status import snapshot
 from faultline.observe.status.error_counts import errors
 from faultline.wc_client import drift
-from faultline.wc_client.hosts import HostError, WordCountHosts
+from faultline.wc_client.hosts import HostError, JobHosts
 from provision.host.layout import program_names
 from provision.inventory.model import Inventory
 from provision.reporting.formats import short_digest
@@ -88,7 +88,7 @@ class Status(TypedDict):
     reachability: dict[str, dict[str, bool]]
 
 
-def gather(cluster: WordCountHosts, job: str = "") -> Status:
+def gather(cluster: JobHosts, job: str = "") -> Status:
     """Return the status, with the named or latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))

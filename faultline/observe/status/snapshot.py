@@ -1,17 +1,14 @@
 """Ask a host for its snapshot (provision/agent/snapshot.py): once, or again and again."""
 
-from __future__ import annotations
-
-import json
-import shlex
 from collections.abc import Iterator
 from dataclasses import asdict
 
-from faultline.faults import remote
 from faultline.faults.network import reachability
 from faultline.jobs.state.job_state import unanswered
-from faultline.wc_client.hosts import ANSWER_SECONDS, HostError, failure_reason
-from provision.build.cache import PACKAGES
+from faultline.wc_client.hosts import HostError
+from provision.agent.programs.ready import AwaitReady
+from provision.agent.snapshot import TakeSnapshots
+from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.host.layout import FORMAT
 from provision.host.programs.readiness import own_checks
@@ -26,13 +23,10 @@ PROBE_SECONDS = 0.4
 def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
     """Return a host's snapshot, with the named or latest job. Raises ConnectorError."""
     host = connector.host
-    done = connector.run(_command(inventory, host, job, 0), check=False, timeout=ANSWER_SECONDS)
-    if done.exit_code == 0:
-        return _parse(inventory, host, done.stdout.splitlines()[-1])
-    reason = failure_reason(done.stderr, done.exit_code)
-    if done.exit_code != remote.NOT_FOUND:
-        raise HostError(host.name, f"{reason} (run: fab provision)")
-    state = unanswered(HostError(host.name, "is not provisioned (run: fab provision)"))
+    with agent.unless_unprovisioned():
+        raw = agent.call(connector, inventory.folder(host), _request(inventory, host, job, 0))
+        return _parse(inventory, host, raw)
+    state = unanswered(HostError(host.name, agent.NOT_PROVISIONED))
     return Snapshot(
         at=0.0, processes=[], starts=[], not_ready={}, faults=[], past_faults=[], reaches={},
         state=state, work=None, row={}, log=[],
@@ -40,36 +34,29 @@ def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
 
 
 def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Snapshot]:
-    """Yield a host's snapshots at this interval. Raises ConnectorError, ValueError."""
-    for line in connector.stream(_command(inventory, connector.host, "", seconds)):
-        if not line.startswith("{"):
-            raise ValueError(line)
-        yield _parse(inventory, connector.host, line)
+    """Yield a host's snapshots at this interval. Raises ConnectorError."""
+    host, request = connector.host, _request(inventory, connector.host, "", seconds)
+    for raw in agent.follow(connector, inventory.folder(host), request):
+        yield _parse(inventory, host, raw)
 
 
-def _command(inventory: Inventory, host: Host, job: str, every: float) -> str:
-    folder = inventory.folder(host)
-    request = {
-        "folder": folder,
-        "user": inventory.worker_user,
-        "counting": inventory.cluster.counting,
-        "job": job,
-        "targets": reachability.targets(inventory),
-        "cuts": reachability.cuts(inventory, host),
-        "probe_seconds": PROBE_SECONDS if every else reachability.ANSWER_SECONDS,
+def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSnapshots:
+    seconds = PROBE_SECONDS if every else reachability.ANSWER_SECONDS
+    return TakeSnapshots(
+        counting=inventory.cluster.counting,
+        format=FORMAT,
+        job=job,
+        probe=reachability.probe(inventory, host, seconds),
         # To ask programs each second would fill their logs.
-        "checks": [] if every else own_checks(inventory, host),
-        "every": every,
-    }
-    source = (PACKAGES / "provision/agent/snapshot.py").read_text()
-    words = [f"{folder}/env/bin/python", "-I", "-c", source, json.dumps(request)]
-    return f"FAULTLINE_FORMAT={FORMAT} {shlex.join(words)}"
+        ready=AwaitReady(checks={} if every else own_checks(inventory, host)),
+        every=every,
+    )
 
 
-def _parse(inventory: Inventory, host: Host, line: str) -> Snapshot:
-    raw: Snapshot = json.loads(line)
+def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
+    keys = ("id", "fault", "target", "text", "seconds_left", "stale")
     return raw | {
         "processes": [asdict(process) for process in of_infos(raw["processes"], raw["starts"])],
-        "faults": remote.of_host(host.name, raw["faults"]),
+        "faults": [{key: one[key] for key in keys} | {"host": host.name} for one in raw["faults"]],
         "reaches": reachability.of_probe(inventory, raw["reaches"]),
     }

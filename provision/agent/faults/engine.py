@@ -1,261 +1,203 @@
-"""Begin and end faults on this host, so that each ends even if the program that began it dies.
+"""Start and end faults on this host, so that each ends even if the program that started it dies.
 
-The order in `begin` is the guarantee: the record, then the timer, then the fault. If `begin` is
-killed before the timer runs, nothing is broken; if after, the timer heals it. Healing is
-idempotent, so the timer, a person and a sweep may all do it.
+The order in `StartFault` is the guarantee: the record, then the timer, then the fault. If the agent
+is killed before the timer runs, nothing is broken; if after, the timer heals it. Healing is
+idempotent, so the timer, a person and `provision` may all do it.
 """
 
-from __future__ import annotations
-
-import os
-import signal
-import subprocess
+import math
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar, TypedDict
 
-from . import clock, deadline, history, own_modules, processes
-from .records import Record, Records
+from provision.agent.faults import daemon
+from provision.agent.faults.fault import Fault
+from provision.agent.programs import lifecycle
+from provision.agent.protocol import Request, decode, encode
+from provision.agent.records.records import Record, Records, boot_id, since_boot
 
-COMMAND_SECONDS = 20.0  # a command of a fault that takes longer is killed
-PAUSES = ("pause", "pause-worker")  # faults that stop a process, which their `before` identifies
-POWER_CUT = "power-cut"
-COMMAND_SHOWN = 200  # characters of a command that an error repeats
-
-
-class FaultCommandError(Exception):
-    """A command of a fault failed; the message has its output."""
+LONGEST_SLEEP_SECONDS = 1.0  # after a suspension of the machine, the deadline is checked this soon
+RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # between attempts to heal; the last one repeats
 
 
-class FaultCommandKilled(FaultCommandError):
-    """A command took too long and was killed, so what it changed is unknown."""
+class ActiveFault(TypedDict):
+    """A `stale` fault is past its deadline or has lost its timer. `ports` are those that it cuts.
 
-
-@dataclass(frozen=True)
-class FaultRequest:
-    """A fault to begin, as the controller sends it. `before`, `apply` and `heal` are commands.
-
-    The output of `before` is stored and given to the other two as FAULT_BEFORE. With `inherit`, a
-    fault that replaces another of its kind on the same target takes over that one's FAULT_BEFORE.
-    `apply` runs again each `every` seconds until the fault ends, unless that is 0. A fault of 0
-    `seconds` is over at once: it has no record and no healing.
+    `keeps_down` is the name of a program, "*" for all programs, or "".
     """
 
     id: str
     fault: str
     target: str
     text: str
-    seconds: float
-    before: str
-    apply: str
-    heal: str
-    inherit: bool
-    every: float = 0.0
+    seconds_left: float
+    stale: bool
+    keeps_down: str
+    ports: list[int]
 
 
-def begin(records: Records, order: FaultRequest) -> Record:
-    """Arrange the end of a fault, then begin it. Raises FaultCommandError, after healing.
+class Ending(TypedDict):
+    ended: list[ActiveFault]
+    left: list[ActiveFault]
 
-    A host that refuses both the fault and its healing cannot have that fault, so nothing is left.
-    If a command was killed, the timer heals again.
+
+class StartFault(Request[Any]):
+    """Inject a fault that ends after `seconds`, and return what its `prepare` returned.
+
+    It replaces a fault of the same `kind` on the same `target`, and is injected again `every` so
+    many seconds. A fault of 0 seconds is over at once: it has no record and needs no healing.
     """
-    with records.lock():
-        older = [
-            other
-            for other in records.all()
-            if other.fault == order.fault and other.target == order.target
-        ]
-        before = older[0].before if older and order.inherit else _run(order.before, "").strip()
-        record = Record(
-            id=order.id,
-            fault=order.fault,
-            target=order.target,
-            text=order.text,
-            started=time.time(),
-            deadline=time.time() + order.seconds,
-            boot=clock.boot(),
-            until=clock.since_boot() + order.seconds,
-            before=before,
-            heal=order.heal,
-        )
-        records.write(record)
-        repetition = deadline.Repetition(order.every, lambda: _repeat(records, record, order.apply))
-        deadline.start(
-            records, record, lambda: end(records, record), lambda: is_over(record), repetition
-        )
+
+    # An earlier version's timers and commands would not understand the record.
+    needs_installed_agent: ClassVar[bool] = True
+
+    id: str
+    kind: str
+    target: str
+    text: str
+    fault: Fault
+    seconds: float
+    every: float = 0
+
+    def run(self, folder: str) -> Any:
+        records = Records(folder)
+        if not self.seconds:
+            record = self._record(self.fault.prepare(folder))
+            self.fault.inject(folder, record)
+            records.note(record, began=(now := time.time()), ended=now)
+            return record.before
+        with records.lock():
+            same = (self.kind, self.target)
+            older = [other for other in records.all() if (other.fault, other.target) == same]
+            if older and type(decode(older[0].effect)) is not type(self.fault):
+                _end(folder, older.pop(0))  # an earlier version saved its state in another form
+            inherits = older and self.fault.inherits
+            record = self._record(older[0].before if inherits else self.fault.prepare(folder))
+            records.write(record)
+            self._inject(folder, record, older)
+        return record.before
+
+    def timeout(self) -> float:
+        return self.fault.timeout
+
+    def _record(self, before: Any) -> Record:
+        now, effect = time.time(), encode(self.fault)
+        times = now, now + self.seconds, boot_id(), since_boot() + self.seconds
+        return Record(self.id, self.kind, self.target, self.text, *times, before, effect)
+
+    def _inject(self, folder: str, record: Record, older: list[Record]) -> None:
+        records = Records(folder)
         try:
+            records.write_timer(record, daemon.start(lambda: self._time(folder, record)))
+            records.note(record, stage="pending")
             for other in older:
                 # The new fault's end also heals the older one, unless their states before differ.
-                if other.before != before:
-                    _run(other.heal, other.before)
-                _note(records, other, ended=time.time())
-                _forget(records, other)
-            _run(order.apply, before)
-        except FaultCommandError as refusal:
+                if other.before != record.before:
+                    decode(other.effect).heal(folder, other)
+                records.close(other)
+            self.fault.inject(folder, record)
+        except Exception as refusal:
             try:
-                _run(record.heal, record.before)
-            except FaultCommandError as error:
-                if isinstance(refusal, FaultCommandKilled) or isinstance(error, FaultCommandKilled):
-                    raise
-            _forget(records, record)
+                self.fault.heal(folder, record)
+            except Exception as error:
+                # After a timeout we do not know what has changed, so the timer must heal again.
+                # Otherwise the host has refused both steps, and cannot have this fault.
+                if isinstance(refusal, TimeoutError) or isinstance(error, TimeoutError):
+                    raise refusal from error
+            records.close(record, stage="refused")
             raise
-        _note(records, record, ended=None)
-    return record
-
-
-def once(records: Records, order: FaultRequest) -> str:
-    """Begin a fault that is over at once. Return the output of its `before`.
-
-    Raises FaultCommandError.
-    """
-    before = _run(order.before, "").strip()
-    _run(order.apply, before)
-    history.add_moment(records.folder, order.fault, order.target, order.text, time.time())
-    return before
-
-
-def end(records: Records, record: Record) -> None:
-    """Heal, end the timer and remove the record, unless the fault has ended.
-
-    Raises FaultCommandError.
-    """
-    with records.lock():
         if records.exists(record.id):
-            if not _is_healed_later(records, record):
-                _run(record.heal, record.before)
-            _note(records, record, ended=time.time())
-            _forget(records, record)
+            records.note(record, began=time.time())
+        else:  # the injection was so slow that the fault ended first
+            self.fault.heal(folder, record)
+
+    def _time(self, folder: str, record: Record) -> None:
+        """Run the timer: wait for the deadline, and then heal until that succeeds."""
+        records, delays = Records(folder), iter(RETRY_SECONDS)
+        with suppress(Exception):  # it is better to heal early than never
+            self._await_end(folder, record)
+        while records.exists(record.id):
+            try:
+                with records.lock():
+                    _end(folder, record)
+            except Exception:  # after any error the fault is still active
+                time.sleep(next(delays, RETRY_SECONDS[-1]))
+
+    def _await_end(self, folder: str, record: Record) -> None:
+        records, due = Records(folder), since_boot() + (self.every or math.inf)
+        while record.seconds_left and records.exists(record.id):
+            if due <= since_boot():
+                with records.lock(), suppress(OSError):  # the target may not have restarted yet
+                    if records.exists(record.id):
+                        before = self.fault.prepare(folder)
+                        self.fault.inject(folder, record._replace(before=before))
+                due = max(due + self.every, since_boot())  # skip the turns that were missed
+            until_due = max(0.0, due - since_boot())
+            time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
+            if self.fault.is_over(folder, record):
+                with records.lock():  # look again, in case the injection had not finished
+                    if self.fault.is_over(folder, record):
+                        return
 
 
-def _is_healed_later(records: Records, record: Record) -> bool:
-    """Return True if the healing of another fault does the same.
+class ListFaults(Request[list[ActiveFault]]):
+    def run(self, folder: str) -> list[ActiveFault]:
+        return _describe(folder, Records(folder).all())
 
-    `stop`, `kill --for` and a power cut keep a program down: the one that ends last starts it.
+
+class EndFaults(Request[Ending]):
+    """Heal the faults that match all filters that are given.
+
+    With `wait`, also wait for the programs that were stopped to be running again.
     """
-    others = [one for one in records.all() if one.id != record.id and not is_stale(records, one)]
-    if program := keeps_down(record):
-        return any(one.fault == POWER_CUT or keeps_down(one) == program for one in others)
-    return record.target == record.id and any(one.heal == record.heal for one in others)
+
+    ids: Sequence[str] | None = None
+    kinds: Sequence[str] | None = None
+    targets: Sequence[str] | None = None
+    wait: bool = True
+
+    def run(self, folder: str) -> Ending:
+        records, errors = Records(folder), []
+        matching = [record for record in records.all() if self._matches(record)]
+        ended = _describe(folder, matching)
+        for record in matching:
+            try:
+                with records.lock():
+                    _end(folder, record)
+            except OSError as error:
+                errors.append(f"{record.id}: {error}")
+        if errors:
+            raise OSError("\n".join(errors))
+        for name in {fault["keeps_down"] for fault in ended} - {"", lifecycle.ALL_PROGRAMS}:
+            if self.wait:
+                lifecycle.await_start(folder, name)
+        return Ending(ended=ended, left=ListFaults().run(folder))
+
+    def _matches(self, record: Record) -> bool:
+        filters = (record.id, self.ids), (record.fault, self.kinds), (record.target, self.targets)
+        return all(allowed is None or value in allowed for value, allowed in filters)
 
 
-def keeps_down(record: Record) -> str:
-    """Return supervisord's name of the program that a fault's healing starts, or ""."""
-    return record.heal.partition("/supervisord.conf start ")[2]
+def _end(folder: str, record: Record) -> None:
+    """Heal a fault and remove its record, unless it has ended. The caller holds the lock."""
+    if (records := Records(folder)).exists(record.id):
+        decode(record.effect).heal(folder, record)
+        records.close(record)
 
 
-def _repeat(records: Records, record: Record, apply: str) -> None:
-    """Apply the fault once more, unless it has ended.
-
-    The lock ensures that nothing happens after `end` has returned.
-    """
-    with records.lock():
-        if records.exists(record.id):
-            with suppress(FaultCommandError):  # its target may not have started again yet
-                _run(apply, record.before)
-
-
-def heal(records: Records, matches: Callable[[Record], bool]) -> dict[str, Any]:
-    """End the faults that match: {"healed": [id, ...], "failed": {id: reason}}."""
-    healed, failed = [], {}
-    for record in filter(matches, records.all()):
-        try:
-            end(records, record)
-            healed.append(record.id)
-        except FaultCommandError as error:
-            failed[record.id] = str(error)
-    return {"healed": healed, "failed": failed}
-
-
-def is_stale(records: Records, record: Record) -> bool:
-    """Return True if nothing will end the fault: its deadline has passed, or its timer is dead."""
-    timer = records.timer(record.id)
-    return record.seconds_left == 0 or timer is None or not timer.alive
-
-
-def is_over(record: Record) -> bool:
-    """Return True if a paused process has died: the one that replaces it runs."""
-    return record.fault in PAUSES and not processes.alive(*map(int, record.before.split()))
-
-
-def listing(records: Records) -> list[dict[str, Any]]:
-    """List the faults in force, for status."""
+def _describe(folder: str, records: list[Record]) -> list[ActiveFault]:
     return [
-        {
-            "id": record.id,
-            "fault": record.fault,
-            "target": record.target,
-            "text": record.text,
-            "seconds_left": round(record.seconds_left, 1),
-            "stale": is_stale(records, record),
-            "heal": record.heal,
-        }
-        for record in records.all()
-        if not is_over(record)
+        ActiveFault(
+            id=record.id,
+            fault=record.fault,
+            target=record.target,
+            text=record.text,
+            seconds_left=round(record.seconds_left, 1),
+            stale=not (record.seconds_left and Records(folder).timer(record.id)),
+            keeps_down=lifecycle.kept_down_by(record),
+            ports=record.effect["arguments"].get("ports", []),
+        )
+        for record in records
+        if not decode(record.effect).is_over(folder, record)
     ]
-
-
-def _forget(records: Records, record: Record) -> None:
-    deadline.end(records.timer(record.id))
-    records.remove(record.id)
-
-
-def _note(records: Records, record: Record, *, ended: float | None) -> None:
-    """Note in the history that a fault has begun just now, or has ended at ``ended``."""
-    # The record is written before anything breaks, which may take a second.
-    began = time.time() if ended is None else record.started
-    names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
-    history.add(records.folder, names | {"began": began, "ended": ended})
-
-
-def _run(command: str, before: str) -> str:
-    """Run a shell command, and return its output. Raises FaultCommandError."""
-    try:
-        if (output := own_modules.run(command, before)) is not None:
-            return output
-    except OSError as error:
-        raise FaultCommandError(str(error)) from None
-    with subprocess.Popen(
-        ["sh", "-c", command],
-        env={"PATH": PATH, "LANG": "C.UTF-8", "FAULT_BEFORE": before},
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-        cwd="/",
-        start_new_session=True,
-    ) as process:
-        try:
-            stdout, stderr = process.communicate(timeout=COMMAND_SECONDS)
-        except subprocess.TimeoutExpired:
-            # What the shell started must not change anything after the fault was given up.
-            os.killpg(process.pid, signal.SIGKILL)
-            raise FaultCommandKilled(
-                f"no end after {COMMAND_SECONDS:g} s of `{_shown(command)}`"
-            ) from None
-    if process.returncode != 0:
-        # `--dry-run` prints the commands to those who want them.
-        output = (stderr.strip() or stdout.strip())[-600:]
-        silent = f"exit {process.returncode} without a message from `{_shown(command)}`"
-        raise FaultCommandError(output or silent)
-    return stdout
-
-
-def _shown(command: str) -> str:
-    """Shorten a command for a message."""
-    line = " ".join(command.split())
-    return line if len(line) <= COMMAND_SHOWN else f"{line[:COMMAND_SHOWN]}..."
-
-
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-
-
-def records_of(data: str) -> Records:
-    return Records(Path(data) / "run" / "faults")
-
-
-def choose(ids: Iterable[str]) -> Callable[[Record], bool]:
-    selected = set(ids)
-    return lambda record: record.id in selected

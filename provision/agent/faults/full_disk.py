@@ -1,22 +1,36 @@
-"""Fill this host's disk (disk.py) by one file, or remove that. Runs as root.
-
-    python -m faults.host.filler fill|remove FOLDER
+"""Fill this host's disk (provision/agent/disk.py) with one file.
 
 The file's blocks are reserved and not written, so they take no room on the machine's disk.
 """
 
-from __future__ import annotations
-
 import errno
 import os
-import sys
 
-from .disk import Disk, sync
+from provision.agent.disk import Disk
+from provision.agent.faults.fault import Fault
+from provision.agent.files import sync
+from provision.agent.records.records import Record, Records
 
 #: The second takes a last block, for which the first would need another to list it.
 NAMES = ("filler", "filler.rest")
 #: Programs may free blocks meanwhile.
 TRIES = 10
+
+
+class FillDisk(Fault):
+    def prepare(self, folder: str) -> None:
+        with (disk := Disk(folder)).lock():
+            disk.check()
+
+    def inject(self, folder: str, record: Record) -> None:
+        with (disk := Disk(folder)).lock():
+            fill(disk)
+
+    def heal(self, folder: str, record: Record) -> None:
+        others = (one for one in Records(folder).all() if one.id != record.id and one.seconds_left)
+        if not any(other.fault == record.fault for other in others):
+            with (disk := Disk(folder)).lock():
+                remove(disk)
 
 
 def fill(disk: Disk) -> None:
@@ -40,12 +54,3 @@ def remove(disk: Disk) -> None:
         for name in NAMES:
             (disk.point / name).unlink(missing_ok=True)
         sync(disk.point)
-
-
-if __name__ == "__main__":
-    verb, folder = sys.argv[1:]
-    try:
-        with (disk := Disk(folder)).lock():
-            {"fill": fill, "remove": remove}[verb](disk)
-    except OSError as error:
-        sys.exit(str(error))

@@ -1,12 +1,9 @@
-"""Delay the packets of an NFQUEUE: `python -m faults.host.delay ID SECONDS DELAY JITTER`.
+"""Delay incoming packets with an NFQUEUE, where the kernel has no netem.
 
-It binds a queue that no other program has, prints `PID QUEUE`, and goes on as a daemon. The packets
-stay in the kernel: only their numbers come here, over netlink (linux/netfilter/nfnetlink_queue.h).
-As in netem, each waits for a time of its own, uniform within DELAY +- JITTER seconds. After
-SECONDS, or at SIGTERM, it lets all packets go and ends. Healing knows it by its argument ID.
+The packets stay in the kernel: only their numbers come here, over netlink
+(linux/netfilter/nfnetlink_queue.h). As in netem, each waits for its own time, uniform within the
+delay plus or minus the jitter. Beyond LIMIT waiting packets, further ones pass at once.
 """
-
-from __future__ import annotations
 
 import heapq
 import os
@@ -15,19 +12,21 @@ import select
 import signal
 import socket
 import struct
-import sys
+import time
 from contextlib import suppress
 
-from . import clock
+from cgroups import processes
+from provision.agent.faults import daemon
+from provision.agent.faults.tc import LIMIT
+from provision.agent.records.records import since_boot
 
-#: The most packets that wait on a host. Further ones pass at once; netem drops them.
-LIMIT = 50_000
 #: Queue numbers, far from the low ones that people write into their rules.
 NUMBERS = range(1 << 15, 1 << 16)
 #: The most packets that are read, or let go, before the other has its turn.
 BATCH = 64
 BUFFER_BYTES = 32 << 20
 LONGEST_SLEEP_SECONDS = 1.0  # select does not count a suspension of the machine
+STOP_SECONDS = 20.0  # after this, the daemon is killed, and the packets that it holds are lost
 
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
 PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # types of messages
@@ -89,11 +88,11 @@ class PacketQueue:
 def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: int) -> None:
     """Delay packets `until` that time since boot, or until the descriptor `stop` is readable."""
     held: list[tuple[float, bytes]] = []  # a heap, by the time at which each is due
-    while (now := clock.since_boot()) < until:
+    while (now := since_boot()) < until:
         wait = min(held[0][0] if held else until, until, now + LONGEST_SLEEP_SECONDS) - now
         if stop in select.select([queue.socket.fileno(), stop], [], [], max(0.0, wait))[0]:
             break
-        packets, now = queue.arrived(), clock.since_boot()
+        packets, now = queue.arrived(), since_boot()
         for packet in packets:
             due = now + delay + random.uniform(-jitter, jitter)  # noqa: S311 - not secret
             heapq.heappush(held, (due, packet))
@@ -104,25 +103,34 @@ def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: in
     queue.close([packet for _, packet in sorted(held)])
 
 
-def main(seconds: float, delay: float, jitter: float) -> None:
+def start(seconds: float, delay: float, jitter: float) -> list[int]:
+    """Start a daemon that delays a new queue's packets for `seconds`, or until `stop`.
+
+    Return the queue's number, and the daemon's process ID and start time.
+    """
     try:
         queue = PacketQueue()
     except OSError as error:
-        sys.exit(f"no NFQUEUE for --delay: {error}: as root try `modprobe nfnetlink_queue`")
-    stop, signalled = os.pipe2(os.O_NONBLOCK)
-    signal.set_wakeup_fd(signalled)
-    signal.signal(signal.SIGTERM, lambda *_: None)
-    if pid := os.fork():
-        print(pid, queue.number)
-        return
-    os.setsid()
-    null = os.open(os.devnull, os.O_RDWR)
-    for stream in range(3):
-        os.dup2(null, stream)
-    with suppress(PermissionError):
-        os.nice(-20)  # waiting for a core would add to the delay
-    hold(queue, clock.since_boot() + seconds, delay, jitter, stop)
+        advice = "As root, try `modprobe nfnetlink_queue`."
+        raise OSError(f"--delay needs NFQUEUE, which is unavailable ({error}). {advice}") from None
+
+    def main() -> None:
+        stopped, signalled = os.pipe2(os.O_NONBLOCK)
+        signal.set_wakeup_fd(signalled)
+        signal.signal(signal.SIGTERM, lambda *_: None)
+        with suppress(PermissionError):
+            os.nice(-20)  # waiting for a core would add to the delay
+        hold(queue, since_boot() + seconds, delay, jitter, stopped)
+
+    with queue.socket:
+        process = daemon.start(main, keep=queue.socket.fileno())
+    return [queue.number, process.pid, process.start]
 
 
-if __name__ == "__main__":
-    main(*map(float, sys.argv[2:]))
+def stop(pid: int, start: int) -> None:
+    """Have the daemon release all packets, and wait until it has exited."""
+    deadline = time.monotonic() + STOP_SECONDS
+    while (process := processes.find(pid, start)).is_alive:
+        process.send(signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL)
+        process.send(signal.SIGCONT)
+        time.sleep(0.01)

@@ -1,29 +1,29 @@
-"""Cut this host's power, and bring it back. Runs as root.
+"""Cut this host's power, and bring it back.
 
-    python -m faults.host.power freeze FOLDER TIME  # stop all its processes; a cut is then due
-    python -m faults.host.power cut FOLDER          # kill them, and drop what is not synced
-    python -m faults.host.power on FOLDER NAME...   # do a cut that is due, and start these programs
-
-A copy of the image (disk.py) has what reached the device, and nothing of the file system's cache.
-supervisord stays, as the host's means to start. `cut` prints what the last cut did, as JSON: the
-process ids of the programs, by name, and the bytes by which files have become shorter, by path.
+A cut has two steps, so that several hosts stop before any of them dies. `PowerCut` freezes all
+processes, and `FinishPowerCut` kills them and drops what they have not synced. For that it replaces
+the disk image (provision/agent/disk.py) with a copy, which has only what reached the device.
+supervisord keeps running, because it has to start the programs again.
 """
-
-from __future__ import annotations
 
 import json
 import os
-import re
 import signal
-import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import TypedDict
 
-from . import engine, family, halt, supervised
-from .disk import Disk, opened, run
-from .family import Family, Member
+from cgroups import processes
+from cgroups.processes import Process
+from provision.agent.disk import Disk, opened, run
+from provision.agent.faults.fault import Fault
+from provision.agent.layout import EXTRA_WORKERS
+from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.programs.process_tree import ProcessTree
+from provision.agent.protocol import Request
+from provision.agent.records.records import Record
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
 #: Most seconds until the moment of a cut: this host's clock may be wrong.
@@ -34,35 +34,64 @@ QUIET_SECONDS = 60.0
 WRITES, IN_FLIGHT, DISCARDS = 4, 8, 11
 
 
-def freeze(data: str, moment: str) -> None:
-    """`moment` is in seconds since the epoch."""
-    names, host = supervised.names(data), _processes(data)
-    Path(data, DONE).unlink(missing_ok=True)
-    Path(data, DUE).touch()
-    members = host.members()
-    time.sleep(min(max(0.0, float(moment) - time.time()), LONGEST_WAIT))
-    for member in members:
-        member.send(signal.SIGSTOP)
-    host.pause()
-    for name in names:
-        halt.begin(data, name)  # its SIGTERM stays pending
+class PowerCut(Fault):
+    """Freeze all programs at a `moment`, in seconds since the epoch."""
+
+    moment: float = 0
+
+    def prepare(self, folder: str) -> None:
+        with (disk := Disk(folder)).lock():
+            disk.check()
+
+    def inject(self, folder: str, record: Record) -> None:
+        freeze(folder, self.moment)
+
+    def heal(self, folder: str, record: Record) -> None:
+        power_on(folder, ending=[record.id])
 
 
-def cut(data: str) -> None:
-    _cut_if_due(data)
-    if not Path(data, DONE).exists():
-        raise OSError("the cut has failed, and nothing is lost: run it again")
-    print(Path(data, DONE).read_text())
+class Losses(TypedDict):
+    """The process IDs of the programs by name, and the bytes that files have lost by path."""
+
+    killed: dict[str, int]
+    shortened: dict[str, int]
 
 
-def on(data: str, *names: str) -> None:
-    _cut_if_due(data)
-    if (disk := Disk(data)).image.exists():
-        disk.mount()
-    kept_down = set(map(engine.keeps_down, engine.records_of(data).all()))
-    for name in names:
-        if name not in kept_down:
-            supervised.call(data, "startProcess", name, False)
+class FinishPowerCut(Request[Losses]):
+    def run(self, folder: str) -> Losses:
+        with Disk(folder).lock():
+            _cut_if_due(folder)
+            if not Path(folder, DONE).exists():
+                raise OSError("The power cut failed, and nothing was lost. Try again.")
+            killed, shortened = json.loads(Path(folder, DONE).read_text())
+        return Losses(killed=killed, shortened=shortened)
+
+    def timeout(self) -> float:
+        return 600  # it copies all of the disk's data
+
+
+def freeze(data: str, moment: float) -> None:
+    with Disk(data).lock():
+        programs, host = supervisord.programs(data), _processes(data)
+        Path(data, DONE).unlink(missing_ok=True)
+        Path(data, DUE).touch()
+        members = host.members()
+        time.sleep(min(max(0.0, moment - time.time()), LONGEST_WAIT))
+        for member in members:
+            member.send(signal.SIGSTOP)
+        host.pause()
+        for program in programs:
+            lifecycle.request_stop(data, program["name"])  # its SIGTERM stays pending
+
+
+def power_on(data: str, ending: Collection[str]) -> None:
+    """Finish a cut that was interrupted, and start the programs that should be running."""
+    with (disk := Disk(data)).lock():
+        _cut_if_due(data)
+        if disk.image.exists():
+            disk.mount()
+        always = (p for p in supervisord.programs(data) if p["group"] != EXTRA_WORKERS)
+        lifecycle.start(data, [program["name"] for program in always], ending)
 
 
 def _cut_if_due(data: str) -> None:
@@ -79,24 +108,24 @@ def _cut_if_due(data: str) -> None:
         disk.mount()
 
 
-def _processes(data: str) -> Family:
-    if not (supervisord := family.look(Path(data, "run/supervisord.pid").read_text().strip())):
-        raise OSError("supervisord does not run: fab provision")
-    return Family(supervisord, with_top=False)
+def _processes(data: str) -> ProcessTree:
+    """Return supervisord's descendants. Ask it something first: a dead one's ID may be reused."""
+    pid = int(Path(data, "run/supervisord.pid").read_text())
+    return ProcessTree(processes.look(pid), with_top=False)
 
 
 def _kill(data: str) -> dict[str, int]:
-    names = supervised.names(data)  # it answers, so its process id is not another's by now
-    pids = {name.rpartition(":")[2]: supervised.find(data, name) for name in names}
+    programs = supervisord.programs(data)
+    pids = {one["name"]: process_tree.main_process(one["pid"]).pid for one in programs}
     members = _processes(data).members()
-    reapers = [member for member in members if family.is_reaper(member.pid)]
+    reapers = [member for member in members if process_tree.is_reaper(member.pid)]
     for member in reversed(members):
-        member.send(family.KILL_PROGRAM if member in reapers else signal.SIGKILL)
+        member.send(process_tree.KILL_PROGRAM if member in reapers else signal.SIGKILL)
     for reaper in reapers:
         reaper.send(signal.SIGCONT)
-    for name in names:
-        halt.begin(data, name)
-        halt.finish(data, name, 0)
+    for name in pids:
+        lifecycle.request_stop(data, name)
+        lifecycle.await_stop(data, name, kill=True)
     return {name: pid for name, pid in pids.items() if pid}
 
 
@@ -107,7 +136,7 @@ def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
     with opened(disk.point) as old:
         disk.unmount()
         for other in _others(data, os.stat("redis", dir_fd=old)):
-            Family(other, with_top=True).kill()
+            ProcessTree(other, with_top=True).kill()
         deadline, copied = time.monotonic() + QUIET_SECONDS, None
         while (counts := _counts(device)) != copied or counts[1]:
             if time.monotonic() > deadline:
@@ -131,22 +160,23 @@ def _counts(device: Path) -> list[int]:
     return [int(columns[number]) for number in (WRITES, IN_FLIGHT, DISCARDS)]
 
 
-def _others(data: str, redis: os.stat_result) -> list[Member]:
+def _others(data: str, redis: os.stat_result) -> list[Process]:
     """Return the word count's processes that can write the disk, and are not supervisord's.
 
     These are commands on this host, the checkpoint of a Redis that was killed, and workers of this
     machine's other hosts that have a file there open. `redis` is the status of Redis' folder.
     """
-    config = re.compile(rf"\0({re.escape(os.path.dirname(data))}/[^/]+)/etc/wc\.json\0")
+    own = Path(data, "etc/wc.json")
     found = []
-    for process in Path("/proc").glob("[0-9]*"):
+    for process in processes.all_processes():
         with suppress(OSError):
-            named = config.search(os.fsdecode((process / "cmdline").read_bytes()))
-            is_redis = 0 != process.stat().st_uid == redis.st_uid
-            uses_disk = (named or is_redis) and redis.st_dev in _devices(process)
-            if uses_disk or (named and named[1] == data):
-                found.append(family.look(process.name))
-    return [member for member in found if member]
+            paths = map(Path, processes.command_line(process.pid))
+            configs = [path for path in paths if path.match(f"{own.parents[2]}/*/etc/wc.json")]
+            folder = Path(f"/proc/{process.pid}")
+            is_redis = 0 != folder.stat().st_uid == redis.st_uid
+            if own in configs or ((configs or is_redis) and redis.st_dev in _devices(folder)):
+                found.append(process)
+    return found
 
 
 def _devices(process: Path) -> Iterator[int]:
@@ -162,12 +192,3 @@ def _sizes(folder: int) -> dict[str, int]:
             with suppress(OSError):
                 sizes[f"{path}/{name}"[2:]] = os.lstat(name, dir_fd=parent).st_size
     return sizes
-
-
-if __name__ == "__main__":
-    verb, folder, *words = sys.argv[1:]
-    try:
-        with Disk(folder).lock():
-            globals()[verb](folder, *words)
-    except OSError as error:
-        sys.exit(str(error))

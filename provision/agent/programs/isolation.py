@@ -1,6 +1,6 @@
 """Run a command in namespaces that give it its host's view of this machine.
 
-    python -m faults.host.view SETTING... -- COMMAND...
+    python -m provision.agent.programs.isolation SETTING... -- COMMAND...
 
     name=NAME           its hostname
     host=NAME:ADDRESS   a line of its /etc/hosts; once for each host
@@ -11,8 +11,6 @@
 No other process sees these changes, and all other files stay the machine's. If the kernel refuses a
 step, a line on standard error says so, and the command runs all the same.
 """
-
-from __future__ import annotations
 
 import ctypes
 import os

@@ -1,73 +1,153 @@
-"""Have supervisord stop a program, and wait until none of its processes is left. Runs as root.
+"""The one place that decides whether a program should be running, and that stops and starts it.
 
-    python -m faults.host.halt FOLDER NAME [--kill]
-
-With --kill the program gets no chance to act on its end. Exit codes: 0 done, also if it did not
-run; 1 a process does not die, or supervisord does not answer.
+A program should be running unless an active fault keeps it down: `stop`, `kill --for` or a power
+cut. When one of several such faults ends, the others still apply. `restart` and `provision` end the
+program's faults before they start it, so the records always agree with what is running.
 """
 
-from __future__ import annotations
-
-import re
+import os
 import signal
-import sys
 import time
+from collections.abc import Collection, Sequence
+from pathlib import Path
 
-from . import family, supervised
+from cgroups import processes
+from provision.agent.programs import process_tree, supervisord
+from provision.agent.protocol import Request
+from provision.agent.records.records import Record, Records
 
 POLL_SECONDS = 0.01
-#: Seconds after which a reaper that has not killed its program is helped: it may be slowed.
-PATIENCE_SECONDS = family.STOP_SECONDS + 1
+#: Seconds after which we kill a program whose reaper has not done so. The reaper may be slowed.
+PATIENCE_SECONDS = process_tree.STOP_SECONDS + 1
+#: The longest that a stop can take. supervisord gives Redis four minutes to save its data.
+LONGEST_STOP_SECONDS = 300
+ALL_PROGRAMS = "*"
 
 
-def begin(data: str, name: str) -> None:
-    """Ask for the stop, which begins with SIGTERM. Raises OSError."""
-    # supervisord refuses it between an exit and the next start.
-    while b"NOT_RUNNING" in supervised.call(data, "stopProcess", name, False):
-        if re.search(rb">(STOPPED|STOPPING|FATAL|UNKNOWN)<", _info(data, name)):
+def kept_down_by(record: Record) -> str:
+    """Return the program that a fault keeps down, ALL_PROGRAMS for a power cut, or ""."""
+    if record.fault == "power-cut":
+        return ALL_PROGRAMS
+    return record.target if record.fault in ("stop", "stop-redis", "kill") else ""
+
+
+def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> None:
+    """Start those of the programs that no fault keeps down, apart from the `ending` ones (IDs)."""
+    active = [one for one in Records(folder).all() if one.seconds_left and one.id not in ending]
+    kept_down = set(map(kept_down_by, active))
+    wanted = set() if ALL_PROGRAMS in kept_down else set(map(supervisord.short_name, names))
+    for program in supervisord.programs(folder) if wanted - kept_down else ():
+        if program["name"] in wanted - kept_down:
+            if program["statename"] == "STOPPING":  # supervisord would ignore the start
+                _leave_state(folder, program["name"], "STOPPING")
+            supervisord.start(folder, program)
+
+
+def await_start(folder: str, name: str) -> None:
+    """Wait until a program that is starting has run for a second. Raises OSError if it exits."""
+    if _leave_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
+        raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
+
+
+def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
+    """Stop programs, and wait until they are gone. With `kill` they get no chance to clean up."""
+    for name in names:
+        # If we killed it first, supervisord would restart it. Once paused, it ignores SIGTERM.
+        if kill and (main := supervisord.main_process(folder, name)).is_alive:
+            process_tree.of(main, with_children=True).pause()
+        request_stop(folder, name)
+    for name in names:
+        await_stop(folder, name, kill=kill)
+
+
+def request_stop(folder: str, name: str) -> None:
+    """Have supervisord send SIGTERM to a program, and not restart it."""
+    # supervisord refuses this between an exit and the next start.
+    while not supervisord.stop(folder, program := supervisord.info(folder, name)):
+        if program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
             return
         time.sleep(POLL_SECONDS)
 
 
-def finish(data: str, name: str, seconds: float = PATIENCE_SECONDS) -> None:
-    """Wait until the stop is done; kill what is left after `seconds`. Raises OSError."""
-    deadline, is_told = time.monotonic() + seconds, False
-    while b">STOPPING<" in _info(data, name):
-        if time.monotonic() >= deadline:
-            _send(signal.SIGKILL, data, name)
-        else:
-            is_told = is_told or _tell_reaper(data, name)
+def await_stop(folder: str, name: str, *, kill: bool) -> None:
+    deadline, was_reminded = time.monotonic() + PATIENCE_SECONDS, False
+    while (program := supervisord.info(folder, name))["statename"] == "STOPPING":
+        top = processes.look(program["pid"])
+        if kill or (time.monotonic() > deadline and process_tree.is_reaper(top.pid)):
+            process_tree.kill_program(process_tree.main_process(top.pid), with_children=True)
+        elif not was_reminded and _has_executed(top):
+            top.send(signal.SIGTERM)  # the first one is lost if supervisord had only just forked
+            process_tree.ProcessTree(top, with_top=True).resume()  # if paused, it could not react
+            was_reminded = True
         time.sleep(POLL_SECONDS)
 
 
-def _tell_reaper(data: str, name: str) -> bool:
-    """Repeat SIGTERM, which is lost if supervisord has only just forked. False without a reaper."""
-    main = family.look(supervised.find(data, name))
-    if not main or not family.is_reaper((reaper := family.of(main).top).pid):
-        return False
-    reaper.send(signal.SIGTERM)
-    return True
+class StartPrograms(Request[None]):
+    """End the faults that keep programs down, and start them. Wait for those in `awaited`."""
+
+    names: Sequence[str]
+    awaited: Sequence[str] = ()
+
+    def run(self, folder: str) -> None:
+        with (records := Records(folder)).lock():
+            names = set(map(supervisord.short_name, self.names))
+            ending = [record for record in records.all() if kept_down_by(record) in names]
+            start(folder, names, [record.id for record in ending])
+            for record in ending:
+                records.close(record)
+        for name in self.awaited:
+            await_start(folder, name)
+
+    def timeout(self) -> float:
+        return LONGEST_STOP_SECONDS
 
 
-def _info(data: str, name: str) -> bytes:
-    return supervised.call(data, "getProcessInfo", name)
+class RestartPrograms(Request[None]):
+    """Stop programs, and then do `StartPrograms`. With `empty`, delete their logs and data."""
+
+    names: Sequence[str]
+    awaited: Sequence[str] = ()
+    empty: bool = False
+
+    def run(self, folder: str) -> None:
+        if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
+            raise OSError("The host is powered off. Run `fab power-on` first.")
+        stop(folder, self.names, kill=self.empty)  # without data, a node need not hand over
+        for name in self.names if self.empty else ():
+            _delete_data(folder, name)
+        StartPrograms(names=self.names, awaited=self.awaited).run(folder)
+
+    def timeout(self) -> float:
+        return LONGEST_STOP_SECONDS
 
 
-def _send(number: signal.Signals, data: str, name: str) -> None:
-    if main := family.look(supervised.find(data, name)):
-        family.send(number, main.pid, main.start)
+class KillPrograms(Request[None]):
+    """Kill programs ahead of a `RestartPrograms`, so that all hosts are down at the same time."""
+
+    names: Sequence[str]
+
+    def run(self, folder: str) -> None:
+        stop(folder, self.names, kill=True)
 
 
-def main(data: str, name: str, *options: str) -> None:
-    # If it were killed first, supervisord would start it again; paused, it cannot handle SIGTERM.
-    if kills := "--kill" in options:
-        _send(signal.SIGSTOP, data, name)
-    begin(data, name)
-    finish(data, name, 0 if kills else PATIENCE_SECONDS)
+def _leave_state(folder: str, name: str, state: str) -> str:
+    deadline = time.monotonic() + process_tree.EFFECT_SECONDS
+    while (current := str(supervisord.info(folder, name)["statename"])) == state:
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{name} is still {state.lower()}. Try again later.")
+        time.sleep(POLL_SECONDS)
+    return current
 
 
-if __name__ == "__main__":
-    try:
-        main(*sys.argv[1:])
-    except OSError as error:
-        sys.exit(str(error))
+def _has_executed(process: processes.Process) -> bool:
+    return processes.command_line(process.pid) != processes.command_line(process.parent)
+
+
+def _delete_data(folder: str, name: str) -> None:
+    """Delete a program's logs and files. Its user does that, so that root follows no links."""
+    from provision.agent import commands  # noqa: PLC0415 - most faults need no subprocess
+
+    for log in Path(folder, "log").glob(f"{name}.log*"):
+        log.unlink()
+    owner = os.stat(data := f"{folder}/programs/{name}")
+    commands.empty_folder(data, owner.st_uid, owner.st_gid)

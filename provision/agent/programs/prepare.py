@@ -1,6 +1,6 @@
 """Prepare a program's folder before each start, as the program's user and in that folder.
 
-    python -m faults.host.prepare STATE ARCHIVE [INIT...]
+    python -m provision.agent.programs.prepare STATE ARCHIVE [INIT...]
 
 A file of the ARCHIVE is unpacked once, and again only if the archive has another version of it: the
 program may write its files. The command INIT runs until it has succeeded once, while the folder has
@@ -9,8 +9,6 @@ nothing of the program's. After a try that failed or was killed, the next begins
 The record of this is in the folder STATE, as some programs refuse a folder that is not empty. That
 folder's time of change tells ready.py when the program itself began. Exit codes: 0 done, 1 failed.
 """
-
-from __future__ import annotations
 
 import json
 import os
@@ -24,11 +22,13 @@ from pathlib import Path
 from typing import TypedDict
 from zlib import crc32
 
+from provision.agent import files
+
 #: An INIT that leaves the folder empty gets this file, or it would run again.
 INITIALIZED = ".initialized"
 
 
-class Record(TypedDict):
+class Preparation(TypedDict):
     """``files``: the version of each file that was unpacked. ``init``: the command that succeeded.
     ``unfinished``: all in the folder is from a first start that has not reached the program."""
 
@@ -40,11 +40,11 @@ class Record(TypedDict):
 def main(state: str, archive: str, *words: str) -> int:
     path, init = Path(state, "record.json"), list(words)
     with tarfile.open(archive) as tar:
-        record: Record = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
+        record: Preparation = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
         needs_init = init and not record["init"] and _has_only_shipped()
         if is_first := record["unfinished"] or needs_init or not os.listdir():
             _empty()
-            record = Record(files={}, init=[], unfinished=bool(init))
+            record = Preparation(files={}, init=[], unfinished=bool(init))
         _save(path, record)
         for member in tar:
             had, version = record["files"].get(member.name, []), _version(member)
@@ -83,10 +83,10 @@ def _is_as_shipped(path: str) -> bool:
     return seconds < 1 << 30 and seconds == crc32(Path(path).read_bytes()) >> 2
 
 
-def _adopted(tar: tarfile.TarFile) -> Record:
+def _adopted(tar: tarfile.TarFile) -> Preparation:
     """Return a record for a folder without one, which keeps the files that the program wrote."""
     written = (m for m in tar if os.path.isfile(m.name) and not _is_as_shipped(m.name))
-    return Record(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
+    return Preparation(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
 
 
 def _has_only_shipped() -> bool:
@@ -136,26 +136,14 @@ def _sync_all() -> None:
         for path in (Path(folder, name) for name in (*names, ".")):
             if (path.is_file() or path.is_dir()) and not path.is_symlink():
                 with suppress(PermissionError):
-                    _fsync(path)
+                    files.sync(path)
 
 
-def _fsync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY)
-    os.fsync(descriptor)
-    os.close(descriptor)
-
-
-def _save(path: Path, record: Record) -> None:
+def _save(path: Path, record: Preparation) -> None:
     """Replace the record, durably: after a power cut an old one could have the folder emptied."""
-    content, new = json.dumps(record).encode(), path.with_suffix(".new")
-    if path.exists() and path.read_bytes() == content:
+    if path.exists() and path.read_text() == json.dumps(record):
         return
-    with new.open("wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file)
-    new.replace(path)
-    _fsync(path.parent)
+    files.replace(path, json.dumps(record))
     os.utime(path.parent, (0, 0))  # the program has not begun
 
 

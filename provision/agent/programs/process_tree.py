@@ -6,144 +6,109 @@ reaper (reaper.py) adopts its orphans, so they all stay the reaper's descendants
 
 from __future__ import annotations
 
-import os
 import signal
 import time
 from collections import defaultdict
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import NamedTuple
 
-from . import processes
+from cgroups import processes
+from cgroups.processes import Process
 
-#: The signal that has a reaper kill its program, and take that for no exit of the program's own.
+#: The signal that tells a reaper to kill its program without recording an unexpected exit.
 KILL_PROGRAM = signal.SIGUSR1
 #: Time that a program has to end after SIGTERM.
 STOP_SECONDS = 10.0
-REAPER = [b"-I", b"-m", b"faults.host.reaper"]
+#: Time limit for the effect of a signal.
+EFFECT_SECONDS = 30.0
+POLL_SECONDS = 0.005
+#: The reaper's module, and its name in programs that an earlier version started.
+REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
 
 
-class Member(NamedTuple):
-    """A process. `start` is in clock ticks since boot, `state` is the kernel's letter."""
-
-    start: int
-    pid: int
-    parent: int
-    name: str
-    state: str
-    threads: int
-
-    @property
-    def lives(self) -> bool:
-        """A process whose first thread has ended looks like a zombie, but its others run."""
-        return self.state not in processes.GONE or self.threads > 1
-
-    def send(self, number: signal.Signals) -> None:
-        processes.post(number, self.pid, self.start)
-
-
-def look(pid: int | str) -> Member | None:
-    """Return a process, or the thread PID/task/ID; None if there is none."""
-    # The second field is the program's name in parentheses, which may contain anything.
-    head, _, tail = _read(f"/proc/{pid}/stat").decode(errors="replace").rpartition(")")
-    if not (fields := tail.split()):
-        return None
-    number, _, name = head.partition(" (")
-    return Member(int(fields[19]), int(number), int(fields[1]), name, fields[0], int(fields[17]))
-
-
-def descendants(pid: int) -> list[Member]:
+def descendants(pid: int) -> list[Process]:
     """Return the living descendants of a process: parents before children, older ones first."""
-    seen: dict[str, Member | None] = {}
-    # List again until nothing is new: a process may fork and end before it is looked at.
-    while new := set(filter(str.isdigit, os.listdir("/proc"))) - seen.keys():
-        seen |= {name: look(name) for name in sorted(new, key=int)}
     children = defaultdict(list)
-    for member in sorted(filter(None, seen.values())):
-        children[member.parent].append(member)
+    for process in processes.all_processes():
+        children[process.parent].append(process)
     found = children.pop(pid, [])
-    for member in found:
-        found += children.pop(member.pid, [])
-    return [member for member in found if member.lives]
+    for process in found:
+        found += children.pop(process.pid, [])
+    return [process for process in found if process.is_alive]
 
 
 def is_reaper(pid: int) -> bool:
-    return _read(f"/proc/{pid}/cmdline").split(b"\0")[1:4] == REAPER
+    return processes.command_line(pid)[1:4] in (["-I", "-m", name] for name in REAPERS)
 
 
-def main_process(pid: int) -> int:
-    """Return the process that a reaper has started; `pid` itself if that is no reaper."""
+def main_process(pid: int) -> Process:
+    """Return the process that a reaper has started, or process `pid` if that is not a reaper."""
     members = descendants(pid) if is_reaper(pid) else []
-    return members[0].pid if members else pid
+    return members[0] if members else processes.look(pid)
 
 
-def of(main: Member) -> Family:
-    """Return the processes of a program. Its reaper is none: that must end a paused program."""
-    reaper = look(main.parent) if is_reaper(main.parent) else None
-    return Family(reaper or main, with_top=not reaper)
+def of(main: Process, *, with_children: bool = False) -> ProcessTree:
+    """Return the processes that a fault on a program must reach.
 
-
-def send(number: signal.Signals, pid: int, start: int) -> bool:
-    """Send STOP, CONT or KILL to the program of a main process; False when that process is gone.
-
-    STOP and KILL wait until all its processes have stopped, or are gone. Raises TimeoutError, which
-    names those that have not.
+    For the user's programs, these are all descendants of the reaper. For the word count's, it is
+    the main process alone, unless `with_children` is set.
     """
-    if not (main := look(pid)) or main.start != start or not main.lives:
-        return False
-    family = of(main)
-    if number == signal.SIGSTOP:
-        family.pause()
-    elif number == signal.SIGCONT:
-        for member in reversed(family.members()):  # so no parent sees a child that is stopped
-            member.send(number)
-    elif family.with_top:
-        family.kill()
-    else:
-        family.top.send(KILL_PROGRAM)
-        family.top.send(signal.SIGCONT)  # `slow` stops it too, as does a pause during its start
-        family.kill()
-        # For supervisord the program runs until then.
-        deadline = time.monotonic() + processes.EFFECT_SECONDS
-        while _left([family.top]):
-            _wait(deadline, number, family.members() or [family.top])
-    return True
+    if is_reaper(main.parent):
+        return ProcessTree(processes.look(main.parent), with_top=False)
+    return ProcessTree(main, with_top=True, with_descendants=with_children)
 
 
-class Family(NamedTuple):
-    """The descendants of a process, with or without that one."""
+def kill_program(main: Process, *, with_children: bool = False) -> None:
+    """Kill the processes that `of` selects, and wait until supervisord can see the exit."""
+    tree = of(main, with_children=with_children)
+    if not tree.with_top:
+        tree.top.send(KILL_PROGRAM)
+        tree.top.send(signal.SIGCONT)  # `slow` stops the reaper too, as does a pause at its start
+    tree.kill()
+    deadline = time.monotonic() + EFFECT_SECONDS
+    while _alive([tree.top]):
+        _wait(deadline, signal.SIGKILL, tree.members() or [tree.top])
 
-    top: Member
+
+class ProcessTree(NamedTuple):
+    """A process, its descendants, or both. Methods raise TimeoutError if one does not react."""
+
+    top: Process
     with_top: bool
+    with_descendants: bool = True
 
-    def members(self) -> list[Member]:
+    def members(self) -> list[Process]:
         """Return the living members, parents first."""
-        below, now = descendants(self.top.pid), look(self.top.pid)
-        if not now or now.start != self.top.start:
+        below = descendants(self.top.pid) if self.with_descendants else []
+        if not (top := _alive([self.top])):
             return []
-        return [now, *below] if self.with_top and now.lives else below
+        return top + below if self.with_top else below
 
     def pause(self) -> None:
-        """Stop all, also those that are forked meanwhile. Raises TimeoutError."""
-        deadline = time.monotonic() + processes.EFFECT_SECONDS
-        stood: set[int] = set()
+        """Stop all members, including those that are forked meanwhile."""
+        deadline = time.monotonic() + EFFECT_SECONDS
+        stopped_before: set[int] = set()
         while True:
             members = self.members()
-            stands = {member.pid for member in members if _stands(member, members)}
+            stopped = {member.pid for member in members if _is_stopped(member, members)}
             # Twice in a row: the loop that slows by signals may have been about to continue one.
-            if not (running := [one for one in members if one.pid not in stands & stood]):
+            if not (running := [one for one in members if one.pid not in stopped & stopped_before]):
                 return
             for member in running:
                 member.send(signal.SIGSTOP)
-            stood = stands
+            stopped_before = stopped
             _wait(deadline, signal.SIGSTOP, running)
 
+    def resume(self) -> None:
+        for member in reversed(self.members()):  # so that no parent sees a stopped child
+            member.send(signal.SIGCONT)
+
     def kill(self) -> None:
-        """Kill all, and wait until they are gone. Raises TimeoutError."""
-        deadline = time.monotonic() + processes.EFFECT_SECONDS
-        members: list[Member] = []
-        # Without a reaper, the death of a parent takes its children out of the family.
-        while members := list({m[:2]: m for m in [*_left(members), *self.members()]}.values()):
+        """Kill all members, and wait until they are gone."""
+        deadline = time.monotonic() + EFFECT_SECONDS
+        members: list[Process] = []
+        # Without a reaper, the death of a parent takes its children out of the tree.
+        while members := list({m[:2]: m for m in [*_alive(members), *self.members()]}.values()):
             # All stop first, so that none acts on the death of another.
             for member in members:
                 member.send(signal.SIGSTOP)
@@ -152,35 +117,27 @@ class Family(NamedTuple):
             _wait(deadline, signal.SIGKILL, members)
 
 
-def named(members: Iterable[Member]) -> str:
+def named(members: Iterable[Process]) -> str:
     return ", ".join(f"process {member.pid} ({member.name})" for member in members)
 
 
-def _left(members: list[Member]) -> list[Member]:
-    return [m for m in members if (now := look(m.pid)) and now.start == m.start and now.lives]
+def _alive(members: list[Process]) -> list[Process]:
+    return [now for old in members if (now := processes.find(old.pid, old.start)).is_alive]
 
 
-def _stands(member: Member, members: list[Member]) -> bool:
+def _is_stopped(member: Process, members: list[Process]) -> bool:
     """Return True if no thread of a process runs, and another SIGSTOP is pending.
 
     The loop that slows by signals (cgroups/slowing.py) continues no such process.
     """
-    states = set()
-    with suppress(OSError):
-        for thread in os.listdir(f"/proc/{member.pid}/task"):
-            states |= {one.state} if (one := look(f"{member.pid}/task/{thread}")) else set()
-    # After vfork a parent waits in state D for its child, and cannot stop if that has stopped.
-    waits = "D" * any(one.parent == member.pid and one.state == "T" for one in members)
-    return states <= set(f"Tt{processes.GONE}{waits}") and processes.has_stop_pending(member.pid)
+    idle = {"T", "t", *processes.GONE}
+    if any(one.parent == member.pid and one.state == "T" for one in members):
+        idle.add("D")  # after vfork, a parent waits in this state until its child continues
+    is_idle = idle.issuperset(processes.thread_states(member.pid))
+    return is_idle and processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP)
 
 
-def _wait(deadline: float, number: signal.Signals, members: list[Member]) -> None:
+def _wait(deadline: float, number: signal.Signals, members: list[Process]) -> None:
     if time.monotonic() > deadline:
         raise TimeoutError(f"{number.name} had no effect on {named(members)}")
-    time.sleep(processes.POLL_SECONDS)
-
-
-def _read(path: str) -> bytes:
-    with suppress(OSError), open(path, "rb", buffering=0) as file:
-        return file.read(4096)
-    return b""
+    time.sleep(POLL_SECONDS)

@@ -1,61 +1,97 @@
-"""Wait until the user's own programs are ready on this host.
+"""Wait until the programs on this host are ready, and explain why some are not."""
 
-    python -m faults.host.ready SECONDS FOLDER CHECK...
-
-A CHECK is NAME, which must run for a second, NAME=tcp:ADDRESS:PORT, which must take connections,
-NAME=http:ADDRESS:PORT/PATH, which must answer with a code below 400, or NAME=run, whose script must
-succeed. It prints a JSON object with the reason for each program that is not ready after SECONDS.
-Exit codes: 0 all are ready, 1 some are not.
-"""
-
-from __future__ import annotations
-
-import json
 import os
-import re
 import signal
 import socket
-import sys
 import time
+from collections.abc import Mapping
 from contextlib import suppress
+from typing import TypedDict
 
-from . import family, processes, supervised
+from provision.agent.programs import process_tree, supervisord
+from provision.agent.protocol import Request
+from provision.agent.records import history
+from provision.agent.records.records import Records
 
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
 #: For so many seconds after a new start, a reason says when the program ended.
 RECENT_SECONDS = 10
 #: Most bytes of a program's output in a reason.
 OUTPUT_BYTES = 300
+#: What a program's start script prints if its command is misspelt.
 NOT_FOUND = "no such program on this host"
 
 
-def reason(data: str, check: str) -> str:
-    """Return the reason why a program is not ready, or ""."""
-    name, _, where = check.partition("=")
+class NotReady(TypedDict):
+    """`ended_at` is the time of a recent exit, or 0. If it `is_final`, waiting will not help."""
+
+    reason: str
+    ended_at: int
+    is_final: bool
+
+
+class AwaitReady(Request[dict[str, NotReady]]):
+    """Wait for at most `seconds`, and return the programs that are not ready by then.
+
+    `checks` has a check for each program's name. With "" it must have run for a second. With
+    tcp:ADDRESS:PORT it must accept connections, with http:ADDRESS:PORT/PATH it must answer with a
+    status below 400, and with "run" its check script must succeed. With `steady`, no program may
+    exit in the second after that: a daemon answers until its main process exits.
+    """
+
+    checks: Mapping[str, str]
+    seconds: float = 0
+    steady: bool = False
+
+    def run(self, folder: str) -> dict[str, NotReady]:
+        began, deadline, waiting = time.time(), time.monotonic() + self.seconds, dict(self.checks)
+        while True:
+            found = {name: _examine(folder, name, check) for name, check in waiting.items()}
+            waiting = {name: check for name, check in waiting.items() if found[name]["reason"]}
+            if not waiting or time.monotonic() >= deadline:
+                break
+            time.sleep(POLL_SECONDS * (4 if "run" in waiting.values() else 1))
+        if waiting or not self.steady:
+            return {name: found[name] for name in waiting}
+        time.sleep(1)
+        exits = history.parse(history.read(Records(folder).folder, "exits"))
+        recent = (one for one in exits if one["at"] >= began)
+        return {one["process"]: _not_ready("does not run", int(one["at"])) for one in recent}
+
+    def timeout(self) -> float:
+        return self.seconds + 120
+
+
+def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> NotReady:
+    if reason and ended_at:
+        reason += f"; it ended at {time.strftime('%H:%M:%S', time.localtime(ended_at))}"
+    return NotReady(reason=reason, ended_at=ended_at, is_final=is_final)
+
+
+def _examine(folder: str, name: str, check: str) -> NotReady:
+    """Return why a program is not ready. The reason is "" if it is."""
     try:
-        answer = supervised.call(data, "getProcessInfo", name).decode(errors="replace")
+        info = supervisord.info(folder, name)
     except OSError as error:
-        return str(error)
-    info = dict(re.findall(r"<name>(\w+)</name>\s*<value><\w+>([^<]*)<", answer))
-    pid, start, stop = (int(info.get(key, 0)) for key in ("pid", "start", "stop"))
-    state = info.get("statename")
-    ended = f"; it ended at {time.strftime('%H:%M:%S', time.localtime(stop))}"
-    if not pid and state in ("BACKOFF", "EXITED"):
-        return _not_found(f"{data}/log/{name}.log") or f"does not run{ended}"
+        return _not_ready(str(error))
+    pid, start, stop, state = (info[key] for key in ("pid", "start", "stop", "statename"))
     if not pid:
-        return "does not run"
-    if processes.state(family.main_process(pid))[0] in "Tt":
-        return "is paused"  # the kernel still takes connections for it
+        has_exited = state in ("BACKOFF", "EXITED")
+        if has_exited and (line := _not_found(f"{folder}/log/{name}.log")):
+            return _not_ready(line, is_final=True)
+        return _not_ready("does not run", stop if has_exited else 0)
+    if process_tree.main_process(pid).state in "Tt":
+        return _not_ready("is paused")  # the kernel still accepts connections for it
     begun = float(start)
-    with suppress(FileNotFoundError):  # only the user's own programs have it (prepare.py)
-        begun = os.lstat(f"{data}/programs/{name}.state").st_mtime
+    with suppress(FileNotFoundError):  # only the user's programs have it (prepare.py)
+        begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
     if begun < start:
-        text = "is being prepared: its files, and init"
-    elif where:
-        text = _check(data, name, where)
+        reason = "is being prepared: its files, and init"
+    elif check:
+        reason = _check(folder, name, check)
     else:
-        text = "has just started" * (state != "RUNNING" or 0 <= time.time() - begun < 1)
-    return text + ended if text and stop and time.time() - start < RECENT_SECONDS else text
+        reason = "has just started" if state != "RUNNING" or 0 <= time.time() - begun < 1 else ""
+    return _not_ready(reason, stop if time.time() - start < RECENT_SECONDS else 0)
 
 
 def _not_found(log: str) -> str:
@@ -124,23 +160,3 @@ def _http_reason(target: str) -> str:
     finally:
         connection.close()
     return "" if status < 400 else f"http:{target}: answers {status}"
-
-
-def main(seconds: str, data: str, *checks: str) -> int:
-    deadline = time.monotonic() + float(seconds)
-    waiting, reasons = list(checks), {}
-    while True:
-        reasons = {check: text for check in waiting if (text := reason(data, check))}
-        waiting = list(reasons)
-        if not waiting or time.monotonic() >= deadline:
-            break
-        time.sleep(POLL_SECONDS * (4 if any(check.endswith("=run") for check in waiting) else 1))
-    named = {check.partition("=")[0]: text for check, text in reasons.items()}
-    print(json.dumps(named))
-    for name, text in named.items():
-        sys.stderr.write(f"{name}: {text}\n")
-    return 1 if reasons else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))

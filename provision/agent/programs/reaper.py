@@ -1,9 +1,9 @@
 """The parent of a user's program: no process of the program escapes it, or outlives it.
 
-    python -m faults.host.reaper FOLDER GROUP -- COMMAND...
+    python -m provision.agent.programs.reaper FOLDER GROUP -- COMMAND...
 
 supervisord starts the reaper as root, and the reaper starts the command. As a child subreaper
-(prctl(2)) it adopts the program's orphans, so faults find them (family.py). When the main process
+(prctl(2)) it adopts the program's orphans, so that faults can find them. When the main process
 ends, the reaper kills all others, and then ends with the same status. It records that exit, unless
 one of these signals has asked for it:
 
@@ -12,8 +12,6 @@ one of these signals has asked for it:
 
 SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are passed to the main process.
 """
-
-from __future__ import annotations
 
 import ctypes
 import os
@@ -25,11 +23,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
+from cgroups import processes
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
-
-from . import family, history, processes
-from .family import KILL_PROGRAM, STOP_SECONDS, Family
+from provision.agent.programs import process_tree
+from provision.agent.programs.process_tree import KILL_PROGRAM, STOP_SECONDS, ProcessTree
+from provision.agent.records import history
 
 PR_SET_CHILD_SUBREAPER = 36
 PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
@@ -43,9 +42,7 @@ class Reaper:
         self._records, self._group = Path(data, "run", "faults"), group
         self._name = group.rpartition("/")[2]
         self._mark = Path(data, "run", f"{self._name}.reaper")
-        itself = family.look(os.getpid())
-        assert itself  # noqa: S101 - it runs
-        self._family = Family(itself, with_top=False)
+        self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
         self._main = 0
         self._code: int | None = None  # of the main process; a signal's number is negative
 
@@ -73,9 +70,9 @@ class Reaper:
             # A reaper that ends in order removes this file.
             if self._mark.exists() and groups.pids(self._group):
                 while left := groups.pids(self._group):  # they may fork
-                    for member in filter(None, map(family.look, left)):
+                    for member in map(processes.look, left):
                         member.send(signal.SIGKILL)
-                    time.sleep(processes.POLL_SECONDS)
+                    time.sleep(process_tree.POLL_SECONDS)
                 self._record("ended because its reaper was killed")
             self._mark.touch()
             groups.enter(self._group, os.getpid())
@@ -112,35 +109,35 @@ class Reaper:
 
     def _stop(self) -> None:
         deadline, told = time.monotonic() + STOP_SECONDS, set()
-        members = self._family.members()
+        members = self._tree.members()
         while self._reap():
             for member in members:
                 if member[:2] not in told:
                     told.add(member[:2])
                     member.send(signal.SIGTERM)
             if (left := deadline - time.monotonic()) <= 0:
-                late = family.named(self._family.members())
+                late = process_tree.named(self._tree.members())
                 self._say(f"SIGKILL for {late}: no end within {STOP_SECONDS:g} s of SIGTERM")
                 return
             received = signal.sigtimedwait(AWAITED, left)
             if received and received.si_signo == KILL_PROGRAM:
                 return
             # An orphan may have been forked too late for SIGTERM, and nobody else will end it.
-            members = [one for one in self._family.members() if one.parent == os.getpid()]
+            members = [one for one in self._tree.members() if one.parent == os.getpid()]
 
     def _report_exit(self) -> None:
         code = self._code or 0
         text = f"exited with status {code}" if code >= 0 else f"ended by {_signal_name(-code)}"
-        if code == 0 and (left := self._family.members()):
+        if code == 0 and (left := self._tree.members()):
             text += ", and left processes in the background"
-            self._say(f"{text}. SIGKILL for {family.named(left)}: {FOREGROUND}")
+            self._say(f"{text}. SIGKILL for {process_tree.named(left)}: {FOREGROUND}")
         self._record(text)
 
     def _kill(self) -> None:
         """Return when no process is left: the next start must not meet one."""
         while self._reap():
             try:
-                self._family.kill()
+                self._tree.kill()
             except TimeoutError as error:
                 self._say(str(error))
 
@@ -154,7 +151,8 @@ class Reaper:
         return False
 
     def _record(self, text: str) -> None:
-        history.add_exit(self._records, {"process": self._name, "at": time.time(), "text": text})
+        entry = {"process": self._name, "at": time.time(), "text": text}
+        history.add(self._records, entry, "exits")
 
     def _say(self, text: str) -> None:
         with suppress(OSError):  # supervisord may be gone

@@ -1,66 +1,83 @@
-"""The process of a supervised program, as this host's supervisord names it.
+"""A client for the XML-RPC interface of this host's supervisord. All functions raise OSError.
 
-`supervisorctl pid` prints the same, but its imports take ten times as long.
+`supervisorctl` and `xmlrpc.client` do the same, but take longer to import than most faults take.
+Programs are named as in `fab status`, with or without their group: worker-0 or workers:worker-0.
 """
 
-from __future__ import annotations
-
-import re
 import socket
+from typing import Any
+from xml.etree import ElementTree
 
-from . import family
+from cgroups.processes import Process
+from provision.agent.programs import process_tree
 
 ANSWER_SECONDS = 30.0
+#: The fault codes with which supervisord says that there is nothing to start or stop.
+ALREADY_STARTED, NOT_RUNNING = 60, 70
 
 
-def process(data: str, name: str) -> int:
-    """Return the id of a program's main process; `name` is as for supervisorctl: workers:worker-0.
-
-    Raises OSError if the program does not run, or supervisord does not answer.
-    """
-    if not (pid := find(data, name)):
-        raise OSError(f"{name} does not run: fab status")
-    return pid
+def programs(folder: str) -> list[dict[str, Any]]:
+    """Return each program's "name", "group", "statename", "pid", "start", "stop" and so on."""
+    return _call(folder, "getAllProcessInfo")
 
 
-def find(data: str, name: str) -> int:
-    """Return the id of a program's main process, 0 if it does not run. Raises OSError."""
-    answer = call(data, "getProcessInfo", name)
-    found = re.search(rb"<name>pid</name>\s*<value><int>(\d+)</int>", answer)
-    return family.main_process(int(found[1])) if found else 0
+def info(folder: str, name: str) -> dict[str, Any]:
+    """Return one program's entry in `programs`."""
+    for program in programs(folder):
+        if program["name"] == short_name(name):
+            return program
+    raise OSError(f"supervisord has no program named {name}. Run `fab provision`.")
 
 
-def names(data: str) -> list[str]:
-    """Return the names of all programs, each with its group. Raises OSError."""
-    answer = call(data, "getAllProcessInfo", "").decode(errors="replace")
-    groups, own = (
-        re.findall(rf"<name>{key}</name>\s*<value><string>([^<]*)", answer)
-        for key in ("group", "name")
-    )
-    return [f"{group}:{name}" for group, name in zip(groups, own, strict=True)]
+def short_name(name: str) -> str:
+    return name.rpartition(":")[2]
 
 
-def call(data: str, method: str, name: str, *flags: bool) -> bytes:
-    """Return the XML that supervisord answers to a method with these parameters; "" is no name.
+def full_name(program: dict[str, Any]) -> str:
+    """Return a program's name as supervisorctl spells it: `workers:worker-0`, but `redis`."""
+    name, group = str(program["name"]), str(program["group"])
+    return name if name == group else f"{group}:{name}"
 
-    Raises OSError if it does not answer.
-    """
-    path = f"{data}/run/supervisor.sock"
-    name = name.replace("&", "&amp;").replace("<", "&lt;")
-    values = [f"<string>{name}</string>"] * bool(name)
-    values += [f"<boolean>{flag:d}</boolean>" for flag in flags]
+
+def main_process(folder: str, name: str) -> Process:
+    """Return a program's main process, which is not alive if the program is not running."""
+    return process_tree.main_process(info(folder, name)["pid"])
+
+
+def start(folder: str, program: dict[str, Any]) -> None:
+    """Start a program without waiting for it."""
+    _call(folder, "startProcess", full_name(program), ignored=ALREADY_STARTED)
+
+
+def stop(folder: str, program: dict[str, Any]) -> bool:
+    """Send SIGTERM and disable restarts, without waiting. Return False if it was not running."""
+    return not _call(folder, "stopProcess", full_name(program), ignored=NOT_RUNNING)
+
+
+def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
+    """Return the structs in the response. A fault, which is a struct too, raises unless ignored."""
+    values = [f"<string>{name}</string>", "<boolean>0</boolean>"] if name else []
     parameters = "".join(f"<param><value>{value}</value></param>" for value in values)
     body = (
         f"<methodCall><methodName>supervisor.{method}</methodName>"
         f"<params>{parameters}</params></methodCall>"
     ).encode()
+    head = b"POST /RPC2 HTTP/1.0\r\nContent-Type: text/xml\r\nContent-Length: %d\r\n\r\n"
     with socket.socket(socket.AF_UNIX) as server:
         server.settimeout(ANSWER_SECONDS)
         try:
-            server.connect(path)
-            head = b"POST /RPC2 HTTP/1.0\r\nContent-Type: text/xml\r\nContent-Length: %d\r\n\r\n"
+            server.connect(f"{folder}/run/supervisor.sock")
             server.sendall(head % len(body) + body)
-            return server.makefile("rb").read()
-        except OSError as error:
-            reason = error.strerror or error
-            raise OSError(f"{path}: supervisord does not answer: {reason}: fab provision") from None
+            content = server.makefile("rb").read().partition(b"\r\n\r\n")[2]
+            response = ElementTree.fromstring(content)  # noqa: S314 - only root can write it
+        except (OSError, ElementTree.ParseError) as error:
+            raise OSError(f"supervisord does not answer ({error}). Run `fab provision`.") from None
+    structs = [{key.text or "": _value(value[0]) for key, value in struct}
+               for struct in response.iter("struct")]  # fmt: skip
+    if structs and structs[0].get("faultCode", ignored) != ignored:
+        raise OSError(f"supervisord refused {method}: {structs[0]['faultString']}")
+    return structs
+
+
+def _value(element: ElementTree.Element) -> Any:
+    return int(element.text or 0) if element.tag == "int" else element.text or ""

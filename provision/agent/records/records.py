@@ -1,32 +1,32 @@
-"""Records of the faults in force on this host, each with its deadline and healing command.
+"""The records of a host's active faults, in <data>/run/faults, which only root can read.
 
-`<data>/run/faults/` belongs to root alone. Each fault has `ID.json`, written before anything
-is broken, and `ID.timer`, written by its timer. A record is all that healing needs.
+Each fault has ID.json, which is all that healing needs, and ID.timer, which names its timer.
 """
-
-from __future__ import annotations
 
 import json
 import os
+import signal
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, fields
 from fcntl import LOCK_EX, LOCK_NB, flock
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple
 
-from . import clock, processes
+from cgroups import processes
+from cgroups.processes import Process
+from provision.agent import files
+from provision.agent.records import history, migration
 
 LOCK_SECONDS = 5.0  # after this, go on without the lock: healing is idempotent, but must be in time
-POLL_SECONDS = 0.02
+POLL_SECONDS = 0.005
 
 
-@dataclass(frozen=True)
-class Record:
-    """One fault. `until` is seconds since `boot`; `started` and `deadline` are for people.
+class Record(NamedTuple):
+    """An active fault. `until` is in seconds since `boot`; `started` and `deadline` are for people.
 
-    `heal` is a shell command. It gets `before`, the state before the fault, as FAULT_BEFORE.
+    `fault` is the name of its kind, and `effect` is the encoded `Fault` that knows how to heal it.
+    `before` is whatever that fault saved about the target before it was injected.
     """
 
     id: str
@@ -37,27 +37,13 @@ class Record:
     deadline: float
     boot: str
     until: float
-    before: str
-    heal: str
+    before: Any
+    effect: dict[str, Any]
 
     @property
     def seconds_left(self) -> float:
         """Seconds until the deadline; 0 after it, and after a reboot, which leaves the record."""
-        return max(0.0, self.until - clock.since_boot()) if self.boot == clock.boot() else 0.0
-
-
-@dataclass(frozen=True)
-class Timer:
-    pid: int
-    start: int
-    boot: str
-
-    @property
-    def alive(self) -> bool:
-        return self.boot == clock.boot() and processes.alive(self.pid, self.start)
-
-
-Kind = TypeVar("Kind", Record, Timer)
+        return max(0.0, self.until - since_boot()) if self.boot == boot_id() else 0.0
 
 
 class CorruptRecordError(OSError):
@@ -67,35 +53,51 @@ class CorruptRecordError(OSError):
 class Records:
     """The folder of records. Methods raise OSError, and CorruptRecordError for a damaged file."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, data: str) -> None:
+        self.folder = Path(data, "run", "faults")
 
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        self._write(f"{record.id}.json", asdict(record))
+        # Timers that an earlier version started read all records, and require the key "heal".
+        content = record._asdict() | {"heal": ""}
+        files.replace(self.folder / f"{record.id}.json", json.dumps(content, indent=1))
 
-    def write_timer(self, fault: str, timer: Timer) -> None:
+    def write_timer(self, record: Record, timer: Process) -> None:
         """Write it without waiting for the disk: after a power cut there is no timer."""
-        self._write(f"{fault}.timer", asdict(timer), is_lasting=False)
+        content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
+        files.replace(self.folder / f"{record.id}.timer", json.dumps(content), durably=False)
 
     def all(self) -> list[Record]:
         """Return all records, oldest first."""
-        read_ = [self._read(path, Record) for path in self.folder.glob("*.json")]
-        records = [record for record in read_ if record is not None]
+        records = filter(None, map(self._read, self.folder.glob("*.json")))
         return sorted(records, key=lambda record: (record.started, record.id))
 
-    def timer(self, fault: str) -> Timer | None:
-        with suppress(CorruptRecordError):  # a power cut may leave it empty
-            return self._read(self.folder / f"{fault}.timer", Timer)
+    def timer(self, fault: str) -> Process | None:
+        """Return a fault's timer, or None if it is not running."""
+        with suppress(FileNotFoundError, ValueError):  # a power cut may leave the file empty
+            content = json.loads((self.folder / f"{fault}.timer").read_text())
+            timer = processes.find(content["pid"], content["start"])
+            if timer.is_alive and content["boot"] == boot_id():
+                return timer
         return None
 
     def exists(self, fault: str) -> bool:
         return (self.folder / f"{fault}.json").exists()
 
-    def remove(self, fault: str) -> None:
+    def note(self, record: Record, **fields: Any) -> None:
+        """Add a line about a fault to the history."""
+        names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
+        history.add(self.folder, names | {"began": record.started, "ended": None} | fields)
+
+    def close(self, record: Record, **fields: Any) -> None:
+        """Note that a fault has ended, kill its timer, and remove its record."""
+        self.note(record, ended=time.time(), **fields)
+        while (timer := self.timer(record.id)) and timer.pid != os.getpid():
+            timer.send(signal.SIGKILL)
+            time.sleep(POLL_SECONDS)
         # Remove the record last: nothing reads a timer's file without it.
-        (self.folder / f"{fault}.timer").unlink(missing_ok=True)
-        (self.folder / f"{fault}.json").unlink(missing_ok=True)
+        (self.folder / f"{record.id}.timer").unlink(missing_ok=True)
+        (self.folder / f"{record.id}.json").unlink(missing_ok=True)
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -114,34 +116,26 @@ class Records:
         finally:
             os.close(descriptor)
 
-    def _write(self, name: str, content: dict[str, Any], *, is_lasting: bool = True) -> None:
-        path = self.folder / name
-        aside = path.with_name(f".{name}.{os.getpid()}")
-        descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with os.fdopen(descriptor, "w") as file:
-            json.dump(content, file, indent=1)
-            file.flush()
-            if is_lasting:
-                os.fsync(file.fileno())
-        aside.rename(path)
-        if not is_lasting:
-            return
-        # The name, too, survives a power cut only once its folder is on disk.
-        folder = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(folder)
-        finally:
-            os.close(folder)
-
-    def _read(self, path: Path, kind: type[Kind]) -> Kind | None:
+    def _read(self, path: Path) -> Record | None:
         try:
             content = json.loads(path.read_text())
+            if "effect" not in content:
+                content |= migration.from_shell_commands(content)
             # A later version may write more fields; all versions write those that healing needs.
-            return kind(**{field.name: content[field.name] for field in fields(kind)})
+            return Record(*(content[name] for name in Record._fields))
         except FileNotFoundError:  # ended meanwhile
             return None
-        except (ValueError, TypeError, KeyError) as error:
+        except (ValueError, TypeError, KeyError, AttributeError) as error:
             reason = f"{error} is missing" if isinstance(error, KeyError) else error
             raise CorruptRecordError(
                 f"{path}: damaged: {reason}; undo that fault by hand, then remove the file"
             ) from None
+
+
+def boot_id() -> str:
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def since_boot() -> float:
+    """Return the clock of deadlines. It counts suspensions, and ignores changes of the date."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable
-from pathlib import Path
 
 from provision import system_programs
+from provision.agent.layout import ON_DISK
 from provision.connect.factory import abilities
 from provision.connect.placement import MARK
 from provision.host import server_commands
 from provision.host.exposure import exposed_script
 from provision.host.gathering import facts
 from provision.host.gathering.facts import Fact
-from provision.host.layout import ON_DISK, ROSTER
-from provision.host.programs.readiness import ready_command
+from provision.host.layout import ROSTER
 from provision.inventory.model import Host, Inventory
 
-#: A program that hosts run, with supervisord's socket as its argument.
-PROCESS_INFO = Path(__file__).parent / "supervisord" / "process_info.py"
 #: Prints the machine's memory and its control group's limit (cgroup v2, v1), in bytes.
 MEMORY = (
     "while read -r key kib _; do [ $key = MemTotal: ] && echo $((kib * 1024)); done </proc/meminfo;"
@@ -77,8 +74,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
     folder = inventory.folder(host)
     paths = " ".join(shlex.quote(path) for path in managed)
     python, etc = f"{folder}/env/bin/python", f"{folder}/etc"
-    base, redis = server_commands.python(inventory), inventory.redis
-    sentinel = listeners_script(base, host.address, redis.sentinel_port)
+    base = server_commands.python(inventory)
     owners = "root|root" if inventory.cluster.one_user else "%u|%g"
     return [
         *machine_facts(inventory),
@@ -123,19 +119,6 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         ),
         Fact("disk", disk_script(folder), facts.words),
         Fact("pending", f"ls {folder}/run/pending", facts.words),
-        Fact("listeners", listeners_script(base, host.address, redis.port), facts.listeners),
-        Fact(
-            "sentinel_listeners", sentinel if redis.replication == "wait" else ":", facts.listeners
-        ),
-        Fact(
-            "programs",
-            # If the host's namespace was removed and made again, its programs run in the old one.
-            f'[ "$(readlink /proc/$(cat {folder}/run/supervisord.pid)/ns/net)" ='
-            ' "$(readlink /proc/self/ns/net)" ] &&'
-            f" {base} -I -S -c {shlex.quote(PROCESS_INFO.read_text(encoding='utf-8'))}"
-            f" {folder}/run/supervisor.sock",
-            facts.programs,
-        ),
         Fact(
             "damaged",
             f"{is_damaged(folder)} && echo yes",
@@ -147,16 +130,6 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
             + f" --redis-config {etc}/redis.conf" * (not server_commands.is_raft(inventory)),
             facts.library,
         ),
-        Fact(
-            "stale_faults",
-            f"{python} -I -m faults.host list --data {folder} --stale",
-            facts.fault_names,
-        ),
-        Fact(
-            "not_ready",
-            ready_command(inventory, host, 0) if inventory.programs_of(host) else ":",
-            facts.library,
-        ),
     ]
 
 
@@ -164,14 +137,13 @@ def disk_script(folder: str) -> str:
     """Return a script that prints words about a host's own disk.
 
     `loop`: the kernel has loop devices. `image`, and its size: there is one. `mounted`: it is.
-    `linked`: it holds all data. Last come the IDs of the power cuts in force.
+    `linked`: it holds all data.
     """
     links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
     return (
         f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
         f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
-        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked;"
-        f" ls {folder}/run/faults | sed -n 's/^\\(power-cut-.*\\)\\.json$/\\1/p'"
+        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
     )
 
 
@@ -228,9 +200,3 @@ def unused_script(cluster_folder: str) -> str:
         f" readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e && continue;"
         " echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q . || basename $e; done"
     )
-
-
-def listeners_script(python: str, address: str, port: int) -> str:
-    """Return a script that prints `address|process|folder` for each socket in the port's way."""
-    source = Path(__file__).with_name("listeners.py").read_text(encoding="utf-8")
-    return f"{python} -I -S -c {shlex.quote(source)} {address} {port}"

@@ -1,7 +1,8 @@
 """Facts about a host: one shell command and one parser for each.
 
 All facts of a host take one round trip: their commands are joined into one script, which prints a
-marker line before each answer. Parsers are pure, and nothing here changes a host.
+marker line before each answer. Parsers are pure, and nothing here changes a host. The agent
+adds the facts about programs, ports and faults (provision/agent/inspection.py).
 """
 
 from __future__ import annotations
@@ -9,10 +10,11 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from provision.agent.faults.engine import ActiveFault
 from provision.connect.contract import Connector
 
 MARKER = "=== faultline fact "
@@ -42,15 +44,6 @@ class UserFact:
 
 
 @dataclass(frozen=True)
-class Listener:
-    """A TCP socket on the port of Redis or the Sentinel, and its process' working directory."""
-
-    address: str
-    process: str
-    folder: str
-
-
-@dataclass(frozen=True)
 class Facts:
     """The facts about one host. Versions are (major, minor, patch), () when the program is missing.
 
@@ -65,10 +58,10 @@ class Facts:
     `foreign`: existing folders at our paths that provision did not make. `exposed`: the folder of
     all clusters and those above it, if non-root users can change them. `roster`: the cluster's
     hosts by name, as earlier runs noted them. `append_only`: `appendonly` in redis.conf, yes or no;
-    "" without that file. `not_ready`: the reasons, by name, why programs of the user's own are not
-    ready. `redis_users`: the users in users.acl. `config`: wc.json. `stale`: the host was changed
-    after the facts were gathered. `is_root`: commands run as root, and so can give files away.
-    `server_version`: as in "Redis 7.0". `disk`: the words of `disk_script` in fact_commands.py.
+    "" without that file. `not_ready`: the user's programs that are not ready. `faults`: the
+    active ones. `redis_users`: the users in users.acl. `config`: wc.json. `stale`: the host was
+    changed after the facts were gathered. `is_root`: commands run as root, and so can give files
+    away. `server_version`: as in "Redis 7.0". `disk`: the words that `disk_script` prints.
     """
 
     python: tuple[int, ...] = ()
@@ -89,13 +82,12 @@ class Facts:
     environments: frozenset[str] = frozenset()
     unused_environments: frozenset[str] = frozenset()
     pending: frozenset[str] = frozenset()
-    listeners: tuple[Listener, ...] = ()
-    sentinel_listeners: tuple[Listener, ...] = ()
+    listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, its folder
     programs: dict[str, str] | None = None
     damaged: bool = False
     library: dict[str, Any] = field(default_factory=dict)
-    stale_faults: frozenset[str] = frozenset()
-    not_ready: dict[str, str] = field(default_factory=dict)
+    faults: Sequence[ActiveFault] = ()
+    not_ready: Sequence[str] = ()
     foreign: frozenset[str] = frozenset()
     exposed: frozenset[str] = frozenset()
     roster: dict[str, dict[str, Any]] = field(default_factory=dict)
@@ -165,41 +157,6 @@ def paths(text: str) -> dict[str, PathFact]:
     return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in facts.items()}
 
 
-def listeners(text: str) -> tuple[Listener, ...]:
-    """Parse lines of `address|process|folder`."""
-    rows = [line.split("|") for line in text.splitlines() if line.count("|") == 2]
-    return tuple(Listener(*row) for row in rows)
-
-
-def process_infos(text: str) -> list[dict[str, Any]] | None:
-    """Return supervisord's record of each process, from the output of process_info.py.
-
-    None if supervisord is down, or about to be.
-    """
-    import xmlrpc.client  # noqa: PLC0415 - takes longer to import than the rest together
-
-    answer, end, _ = text.partition("</methodResponse>")
-    if not end:
-        return None
-    try:
-        infos: Any = xmlrpc.client.loads(answer.lstrip() + end)[0][0]
-    except xmlrpc.client.Fault:  # SHUTDOWN_STATE
-        return None
-    return list(infos)
-
-
-def program_name(info: dict[str, Any]) -> str:
-    """Return a process' name as supervisorctl spells it: `workers:worker-0`, but `redis`."""
-    name, group = str(info["name"]), str(info["group"])
-    return name if name == group else f"{group}:{name}"
-
-
-def programs(text: str) -> dict[str, str] | None:
-    """Return process states by name; None if supervisord is down."""
-    infos = process_infos(text)
-    return None if infos is None else {program_name(i): i["statename"] for i in infos}
-
-
 def library(text: str) -> dict[str, Any]:
     """Parse a JSON object; {} if the command failed, as before the environment is installed."""
     try:
@@ -207,14 +164,6 @@ def library(text: str) -> dict[str, Any]:
     except ValueError:
         return {}
     return answer if isinstance(answer, dict) else {}
-
-
-def fault_names(text: str) -> frozenset[str]:
-    """Return the ids of faults in a JSON list; none if the command failed."""
-    try:
-        return frozenset(fault["id"] for fault in json.loads(text))
-    except ValueError:
-        return frozenset()
 
 
 def roster(text: str) -> dict[str, dict[str, Any]]:

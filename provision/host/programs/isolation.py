@@ -5,10 +5,9 @@ provision/agent/programs/isolation.py carries them out.
 
 from __future__ import annotations
 
-import os
 import sys
 
-from provision.build.cache import PACKAGES
+from provision.agent.programs import isolation
 from provision.connect.factory import abilities
 from provision.inventory.model import Host, Inventory
 
@@ -18,7 +17,7 @@ def for_programs(inventory: Inventory, host: Host) -> list[str]:
     python = f"{inventory.folder(host)}/env/bin/python"
     memory = [] if _names(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
     settings = [*_settings(inventory, host), *memory, "user"]
-    return [python, "-I", "-m", "faults.host.view", *settings, "--"]
+    return [python, "-I", "-m", isolation.__name__, *settings, "--"]
 
 
 def for_commands(inventory: Inventory, host: Host) -> list[str]:
@@ -28,8 +27,7 @@ def for_commands(inventory: Inventory, host: Host) -> list[str]:
     """
     if not abilities(inventory).has_namespace:
         return []
-    file = os.fspath(PACKAGES / "provision/agent/programs/isolation.py")
-    return [sys.executable, "-IS", file, *_settings(inventory, host), "--"]
+    return [sys.executable, "-IS", isolation.__file__, *_settings(inventory, host), "--"]
 
 
 def _settings(inventory: Inventory, host: Host) -> list[str]:

@@ -10,6 +10,8 @@ import os
 import shlex
 from collections.abc import Iterator, Mapping
 
+from provision.agent.programs import prepare
+from provision.agent.programs.ready import NOT_FOUND
 from provision.build.wheels import Bundle
 from provision.connect.contract import run_as
 from provision.host import operations
@@ -22,8 +24,7 @@ from provision.host.layout import (
     start_files,
     state_folder,
 )
-from provision.host.programs import shipped, isolation
-from provision.host.programs.readiness import NOT_FOUND
+from provision.host.programs import isolation, shipped
 from provision.inventory.command_lines import fill, split
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import UserProgram
@@ -89,9 +90,9 @@ class _Scripts:
         self.environment = {name: filled(value) for name, value in program.environment}
 
     def start(self, archive: str) -> bytes:
-        prepare = [f"{self._root}/env/bin/python", "-I", "-m", "faults.host.prepare"]
-        prepare += [state_folder(self._root, self._name), archive, *self.words.get("init", ())]
-        return self._file(self._run(self.words["command"], f"{shlex.join(prepare)} || exit 1"))
+        words = [f"{self._root}/env/bin/python", "-I", "-m", prepare.__name__]
+        words += [state_folder(self._root, self._name), archive, *self.words.get("init", ())]
+        return self._file(self._run(self.words["command"], f"{shlex.join(words)} || exit 1"))
 
     def check(self) -> bytes:
         """Root runs it, and it runs the check as the program's user, with the program's view."""

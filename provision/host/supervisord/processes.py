@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from provision.host.layout import EXTRA_WORKERS
+from provision.agent.layout import EXTRA_WORKERS
 
 #: Texts in supervisord's log: its own start, a process' start, and a process' end by request.
 STARTED, SPAWNED, STOPPED = "supervisord started with pid", "spawned: ", "stopped: "
@@ -59,8 +59,6 @@ def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[Superv
 def _process(info: dict[str, Any], restarts: int) -> SupervisedProcess:
     name, state, text = info["name"], info["statename"], info["description"]
     if state == "RUNNING":  # "pid 7007, uptime 0:00:12"
-        uptime = text.partition("uptime ")[2]
-        return SupervisedProcess(
-            name, state, info["pid"], uptime, restarts, "", **info.get("usage", {})
-        )
+        uptime, usage = text.partition("uptime ")[2], info.get("usage", {})
+        return SupervisedProcess(name, state, info["pid"], uptime, restarts, "", **usage)
     return SupervisedProcess(name, state, None, "", restarts, text)

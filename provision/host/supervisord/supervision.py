@@ -9,12 +9,16 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Iterator
-from pathlib import Path
 
+from provision.agent.faults.engine import EndFaults
+from provision.agent.layout import EXTRA_WORKERS
+from provision.agent.programs.lifecycle import RestartPrograms, StartPrograms
+from provision.agent.programs.terminate import TerminateAll
+from provision.connect import agent
 from provision.host.actions import Action, Command, NoOp
 from provision.host.gathering.fact_commands import redis_failure
 from provision.host.gathering.facts import Facts
-from provision.host.layout import EXTRA_WORKERS, SCALER
+from provision.host.layout import SCALER
 
 RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed
 REDIS, DRIVER, REPAIR, WORKERS = "redis", "driver", "repair", "workers"
@@ -28,7 +32,6 @@ RESTARTS = {
 }
 STOPPED = {"STOPPED", "EXITED", "FATAL"}
 START_SECONDS = 60  # Python takes seconds to start on an emulated machine
-TERMINATE = Path(__file__).with_name("terminate.py")
 
 
 def supervisorctl(folder: str) -> str:
@@ -36,24 +39,13 @@ def supervisorctl(folder: str) -> str:
     return f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf"
 
 
-def faults_program(folder: str, verb: str, *words: str) -> str:
-    """Return the command line that lists and ends a host's faults, for root on that host."""
-    python = f"{folder}/env/bin/python"
-    return shlex.join([python, "-I", "-m", "faults.host", verb, "--data", folder, *words])
-
-
 def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
     """End the processes of a data folder; with `now` by SIGKILL, so that Redis saves nothing.
 
     `python` is a shell word.
     """
-    uids = " ".join(f"$(id -u {user * (user != 'root')} 2>/dev/null)" for user in users)
-    flag = " --now" if now else ""
-    return Command(
-        f"end the processes of {folder}",
-        f"{python} -I - {folder} {uids}{flag}",
-        stdin=TERMINATE.read_text(encoding="utf-8"),
-    )
+    command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
+    return Command(f"end the processes of {folder}", command, stdin)
 
 
 def supervised(
@@ -111,22 +103,29 @@ def supervised(
             if key == WORKERS and SCALER in programs:
                 # Extra workers read the same files. The scaler starts them again if needed.
                 before = f"{supervisorctl(folder)} stop '{EXTRA_WORKERS}:*'"
-            yield _control(folder, "restart", name, _not_pending(folder, key), before, own=own)
+            names = [one for one in programs if _group(one) == key]
+            request = RestartPrograms(names=names, awaited=[] if key in own else names)
+            yield _control(folder, f"restart {name}", request, before, _not_pending(folder, key))
     stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
     for name in stopped:
         if _group(name) not in restarts:
-            yield _control(folder, "start", name, own=own)
+            starting = StartPrograms(names=[name], awaited=[] if name in own else [name])
+            yield _control(folder, f"start {name}", starting)
     if not (pending or missing or stopped):
         yield NoOp("supervisord and its programs run")
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
-    """End faults that are past their deadline, or without the timer that would end them."""
-    if not facts.stale_faults:
+    """End the faults that nothing else would end, and those that keep a program down.
+
+    Most of the latter have ended when their program was started, but not if supervisord itself was.
+    """
+    ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
+    if not ids:
         yield NoOp("no fault was left behind")
         return
-    names = ", ".join(sorted(facts.stale_faults))
-    yield Command(f"end faults left behind: {names}", faults_program(folder, "sweep"))
+    command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
+    yield Command(f"end faults left behind: {', '.join(ids)}", command)
 
 
 def _group(name: str) -> str:
@@ -140,18 +139,18 @@ def _not_pending(folder: str, key: str) -> str:
 
 
 def _control(
-    folder: str, verb: str, name: str, then: str = ":", before: str = ":", *, own: Collection[str]
+    folder: str,
+    reason: str,
+    request: StartPrograms | RestartPrograms,
+    before: str = ":",
+    then: str = ":",
 ) -> Command:
-    if name in own:
-        control = supervisorctl(folder)
-        return Command(f"{verb} {name}", f"{control} {verb} {name}; {control} pid && {then}")
-    log = f"{folder}/log/{name.rpartition(':')[2].replace('*', 'worker-0')}.log"
-    failed = redis_failure(folder) if name == REDIS else f"{{ tail -n 5 {log} >&2; exit 1; }}"
-    return Command(
-        f"{verb} {name}",
-        f"{{ {before} && {supervisorctl(folder)} {verb} {shlex.quote(name)} && {then}; }}"
-        f" || {failed}",
-    )
+    """Have the agent start or restart programs. If that fails, show the end of the first log."""
+    name = request.names[0].rpartition(":")[2]
+    show_log = f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
+    failed = redis_failure(folder) if name == REDIS and request.awaited else show_log
+    command = f"{before} && {agent.shell_command(folder, request)} && {then}"
+    return Command(reason, f"{{ {command}; }} || {failed}")
 
 
 def _wait(folder: str) -> str:

@@ -11,15 +11,15 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
 
+from provision.agent.records.records import Records
 from provision.doctor.trials import NETEM
 from tests.end_to_end.support import inside
-from tests.faults.network.wires import PORT, heal, partition
+from tests.faults.network.wires import PORT, all_rules, heal, partition
 from tests.faults.worker import records, timers
-from tests.netns import TestCluster, poll
+from tests.netns import CHECKOUT, TestCluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 #: Time limit for a packet that nothing holds, seconds.
@@ -58,12 +58,8 @@ def passes(cluster: TestCluster, a: str, b: str, port: int = PORT) -> bool:
 
 def holder(cluster: TestCluster) -> int:
     """Return the one process that holds packets."""
-    (pid,) = (
-        pid
-        for pid in timers(cluster.name)
-        if b"\0faults.host.delay\0" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    )
-    return pid
+    (record,) = Records(str(cluster.folder("h2"))).all()
+    return record.before[1]
 
 
 def test_packets_are_delayed_reordered_and_not_lost(cluster: TestCluster) -> None:
@@ -137,3 +133,15 @@ def test_a_delay_without_effect_fails(without_netem: TestCluster) -> None:
         cluster.connector("h2").run(f"iptables -w -t mangle -D {rule}")
     assert "the delay has no effect" in answer["errors"][0]["error"]
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
+
+
+def test_ctrl_c_during_the_measurement_says_how_to_heal(cluster: TestCluster) -> None:
+    command = cluster.command("partition", "--one-way", "h1:h2", "--delay", "30", "--for", "600")
+    with subprocess.Popen(command, cwd=CHECKOUT, stderr=subprocess.PIPE, text=True) as process:
+        poll(lambda: any("FL-" in rules for rules in all_rules(cluster).values()))
+        process.send_signal(signal.SIGINT)
+        said = process.communicate()[1]
+    (fault,) = records(cluster)
+    heal(cluster)
+    assert process.returncode == 130
+    assert f"fab heal --only {fault}" in said

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from faultline.faults.network import topology
-from faultline.faults.network.options import PartitionOptions, parse_partition
 from faultline.faults.network.iptables_rules import affected_hosts
+from faultline.faults.network.options import PartitionOptions, parse_partition
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from tests.netns import write_inventory

@@ -19,7 +19,7 @@ import pytest
 
 from faultline.faults.network import topology
 from faultline.jobs.planning import specifying, submission
-from faultline.wc_client.hosts import WordCountHosts
+from faultline.wc_client.hosts import JobHosts
 from tests.end_to_end.support import admin, applied, stopped, until, workers
 from tests.faults.network.wires import heal, partition
 from tests.netns import TestCluster
@@ -64,7 +64,7 @@ def counter(cluster: TestCluster, job: str) -> Callable[[], int]:
 def begin(cluster: TestCluster, pattern: str, job: str) -> None:
     """Start a job of many splits, of which workers claim two at a time."""
     request = specifying.JobRequest(pattern, job, "whitespace", "strict", SPLIT_BYTES, shared=True)
-    with WordCountHosts(cluster.inventory) as hosts:
+    with JobHosts(cluster.inventory) as hosts:
         shares = submission.files_by_origin(hosts, request)
         spec = replace(specifying.specify(cluster.inventory, request, shares), batch=2)
         submission.prepare(hosts, submission.submission(spec, shares), HOSTS)

@@ -85,8 +85,8 @@ def test_the_live_view_is_readable_at_80_columns() -> None:
         origins = {host: {"sample": found[second]} for host, found in rows.items()}
         assert view.update(Progress(origins=origins))
         assert not view.update(Progress(origins=origins))
-    fault = {"host": "h1", "id": "a", "target": "worker-0", "text": "limited to 20 % of one core"}
-    view.faults = [fault | {"seconds_left": 17.0}] * 4
+    fault = {"id": "a", "target": "worker-0", "text": "limited to 20 % of one core"}
+    view.faults = [("h1", fault | {"seconds_left": 17.0})] * 4
     figures = view.figures()
     committed = [found[60]["committed"] - found[59]["committed"] for found in rows.values()]
     assert figures["out"] == pytest.approx(sum(committed))

@@ -13,19 +13,18 @@ from typing import Any
 
 import pytest
 
-from provision.agent.faults import engine
-from provision.agent.records import history
 from cgroups import processes
+from provision.agent import commands
+from provision.agent.faults.engine import EndFaults, ListFaults, StartFault
+from provision.agent.faults.process import Pause
+from provision.agent.legacy import ShellFault
+from provision.agent.protocol import Request, encode
+from provision.agent.records import history
 from provision.agent.records.records import Records
-from tests.netns import poll
+from tests.netns import CHECKOUT, poll
 
-PROGRAM = [
-    sys.executable,
-    "-S",
-    "-m",
-    "provision.agent",
-]  # it needs the standard library alone
-CHECKOUT = Path(__file__).parents[2]
+#: -S hides all installed packages: the agent needs only the standard library.
+PROGRAM = [sys.executable, "-S", "-m", "provision.agent"]
 #: What a loaded machine may add to a deadline, seconds.
 LATE = 90
 
@@ -37,36 +36,52 @@ class Data:
         self.folder = folder
         (folder / "run").mkdir()
         self.broken, self.healed = folder / "broken", folder / "healed"
-        self.records = Records(folder / "run" / "faults")
+        self.records = Records(str(folder))
 
-    def order(self, **changes: Any) -> str:
-        order = {
-            "id": "x-t-1",
-            "fault": "x",
-            "target": "t",
-            "text": "broken",
-            "seconds": 60,
-            "before": "echo was",
-            "apply": f"touch {self.broken}",
-            "heal": f'echo "$FAULT_BEFORE" >>{self.healed} && rm -f {self.broken}',
-            "inherit": False,
-        }
-        return json.dumps(order | changes)
-
-    def run(self, verb: str, *words: str, stdin: str = "", code: int = 0) -> str:
-        named = words if verb == "identify" else ()
-        command = [*PROGRAM, verb, *named, "--data", str(self.folder), *words[len(named) :]]
-        done = subprocess.run(
-            command, input=stdin, cwd=CHECKOUT, capture_output=True, text=True, check=False
+    def order(self, **changes: Any) -> StartFault:
+        """Shell commands make a convenient fault, which can fail or hang at any step."""
+        fault = ShellFault(
+            look=changes.pop("before", "echo was"),
+            do=changes.pop("apply", f"touch {self.broken}"),
+            undo=changes.pop(
+                "heal", f'echo "$FAULT_BEFORE" >>{self.healed} && rm -f {self.broken}'
+            ),
         )
-        assert done.returncode == code, done.stderr
-        return done.stdout + done.stderr
+        order = {"id": "x-t-1", "kind": "x", "target": "t", "text": "broken", "seconds": 60}
+        return StartFault(**order | {"fault": fault} | changes)
+
+    def send(self, encoded: dict[str, Any]) -> dict[str, Any]:
+        command = [*PROGRAM, str(self.folder)]
+        done = subprocess.run(
+            command,
+            input=json.dumps(encoded),
+            cwd=CHECKOUT,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        return json.loads(done.stdout)
+
+    def call(self, request: Request[Any], code: int = 0) -> Any:
+        """Return the result, or with code 1 the message of the error."""
+        reply = self.send(encode(request))
+        assert ("error" in reply) == bool(code), reply
+        return reply["error"]["message"] if code else reply["result"]
 
     def begin(self, code: int = 0, **changes: Any) -> str:
-        return self.run("begin", stdin=self.order(**changes), code=code)
+        return self.call(self.order(**changes), code)
 
-    def list(self, *words: str) -> list[dict[str, Any]]:
-        return list(json.loads(self.run("list", *words)))
+    def heal(self, *ids: str) -> list[str]:
+        return [fault["id"] for fault in self.call(EndFaults(ids=ids or None))["ended"]]
+
+    def stale(self) -> list[str]:
+        return [fault["id"] for fault in self.list() if fault["stale"]]
+
+    def history(self, since: float = 0) -> list[dict[str, Any]]:
+        return history.since(history.read(self.records.folder), since)
+
+    def list(self) -> list[dict[str, Any]]:
+        return self.call(ListFaults())
 
     def nothing_left(self) -> bool:
         return not self.broken.exists() and not list(self.records.folder.iterdir())
@@ -74,7 +89,6 @@ class Data:
     def timer(self, fault: str = "x-t-1") -> int:
         timer = self.records.timer(fault)
         assert timer is not None
-        assert timer.alive
         return timer.pid
 
 
@@ -99,7 +113,7 @@ def test_a_record_survives_a_power_cut(data: Data, monkeypatch: pytest.MonkeyPat
     folder = str(data.records.folder)
     assert [Path(name).parent.name for name in synced] == [data.records.folder.name, "run"]
     assert synced[1] == folder
-    data.run("heal", "x-t-1")
+    data.heal("x-t-1")
 
 
 def test_it_ends_at_its_deadline(data: Data) -> None:
@@ -121,28 +135,17 @@ def test_it_ends_at_its_deadline(data: Data) -> None:
     poll(data.nothing_left, 1 + LATE)
     assert time.monotonic() - started >= 1
     assert data.healed.read_text() == "was\n"
-    poll(lambda: processes.state(pid)[0] in processes.GONE, LATE)
-
-
-def test_a_pause_ends_with_its_process(data: Data) -> None:
-    """Given a paused process. If it is killed, expect no fault in force, and its end noted."""
-    with subprocess.Popen(["sleep", "600"]) as paused:
-        before = f"{paused.pid} {processes.state(paused.pid)[1]}"
-        data.begin(fault="pause-worker", before=f"echo {before}")
-        assert len(data.list()) == 1
-        paused.kill()
-    assert data.list() == []
-    poll(data.nothing_left, LATE)
+    poll(lambda: processes.look(pid).state in processes.GONE, LATE)
 
 
 def test_healing_is_idempotent_and_ends_the_timer(data: Data) -> None:
     data.begin()
     pid = data.timer()
-    assert json.loads(data.run("heal", "x-t-1")) == {"healed": ["x-t-1"], "failed": {}}
+    assert data.heal("x-t-1") == ["x-t-1"]
     assert data.nothing_left()
-    assert json.loads(data.run("heal", "x-t-1"))["healed"] == []
+    assert data.heal("x-t-1") == []
     assert data.healed.read_text() == "was\n"
-    assert processes.state(pid)[0] in processes.GONE
+    assert processes.look(pid).state in processes.GONE
 
 
 def test_the_timer_belongs_to_nobody(data: Data) -> None:
@@ -158,7 +161,7 @@ def test_the_timer_belongs_to_nobody(data: Data) -> None:
             os.kill(pid, number)
         assert data.timer() == pid
     finally:
-        data.run("heal", "--all")
+        data.heal()
 
 
 @pytest.mark.parametrize("step", ["before", "apply"])
@@ -168,22 +171,22 @@ def test_killed_at_a_step(data: Data, step: str) -> None:
     slow = {step: f"touch {data.broken}; touch {data.folder}/reached; exec sleep 20"}
     if step == "before":
         slow[step] = slow[step].replace(f"touch {data.broken}; ", "")
-    command = [*PROGRAM, "begin", "--data", str(data.folder)]
+    command = [*PROGRAM, str(data.folder)]
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, text=True, cwd=CHECKOUT, start_new_session=True
     ) as process:
         assert process.stdin is not None
-        process.stdin.write(data.order(seconds=2, **slow))
+        process.stdin.write(json.dumps(encode(data.order(seconds=2, **slow))))
         process.stdin.close()
         poll((data.folder / "reached").exists, LATE)
         os.killpg(process.pid, signal.SIGKILL)
     poll(data.nothing_left, 2 + LATE)
-    assert data.healed.exists() == (step == "apply")
+    assert data.healed.exists() == bool(data.history()) == (step == "apply")
 
 
 def test_what_fails_breaks_nothing(data: Data) -> None:
     assert data.begin(before="echo no >&2; exit 3", code=1).strip() == "no"
-    assert "exit 3 without a message" in data.begin(before="exit 3; :", code=1)
+    assert "exited with status 3" in data.begin(before="exit 3; :", code=1)
     assert not list(data.records.folder.glob("*"))
     said = data.begin(apply=f"touch {data.broken}; echo no >&2; exit 3", code=1)
     assert said.strip() == "no"
@@ -198,7 +201,7 @@ def test_a_host_that_can_neither_break_nor_heal_has_no_fault(data: Data) -> None
     assert "stuck" in data.begin(id="x-t-2", before="echo now", heal="exit 5", code=1)
     assert [fault["id"] for fault in data.list()] == ["x-t-1"]
     os.kill(timer, signal.SIGKILL)
-    data.records.remove("x-t-1")
+    data.records.close(data.records.all()[0])
     data.broken.unlink()
     said = data.begin(apply="echo no >&2; exit 3", heal="exit 4", code=1)
     assert said.strip() == "no"
@@ -209,16 +212,17 @@ def test_what_a_killed_command_left_is_healed_later(
     data: Data, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Given a command that broke something and was killed, while healing is not possible."""
-    monkeypatch.setattr(engine, "COMMAND_SECONDS", 1.5)
+    monkeypatch.setattr(commands, "COMMAND_SECONDS", 1.5)
     possible = data.folder / "possible"
     order = data.order(
         seconds=1,
         apply=f"touch {data.broken}; exec sleep 1000",
         heal=f"[ -e {possible} ] && rm -f {data.broken}",
     )
-    with pytest.raises(engine.FaultCommandError):
-        engine.begin(data.records, engine.FaultRequest(**json.loads(order)))
+    with pytest.raises(TimeoutError):
+        order.run(str(data.folder))
     assert data.broken.exists()
+    assert [(fault["id"], fault["ended"]) for fault in data.history()] == [("x-t-1", None)]
     possible.touch()
     poll(data.nothing_left, LATE)
 
@@ -228,28 +232,24 @@ def test_a_healing_that_fails_is_tried_again(data: Data) -> None:
     possible = data.folder / "possible"
     data.begin(seconds=0.2, heal=f"[ -e {possible} ] && rm -f {data.broken}")
     poll(lambda: data.list()[0]["seconds_left"] == 0, LATE)
-    assert "x-t-1" in data.run("heal", "--all", code=1)
+    assert "x-t-1" in data.call(EndFaults(), code=1)
     assert data.broken.exists()
     possible.touch()
     poll(data.nothing_left, 2 * LATE)
 
 
 def test_a_newer_one_takes_over(data: Data) -> None:
-    """Given two faults of a kind on one target. Expect one record, one timer, the state before
-    both restored with `inherit`, and each its own without."""
-    data.begin(inherit=True)
+    """Given two faults of a kind on one target. Expect one record and one timer, and the older one
+    to be healed only if it found another state."""
+    data.begin()
     first = data.timer()
-    data.begin(id="x-t-2", before="echo now", inherit=True)
+    data.begin(id="x-t-2")
     assert [fault["id"] for fault in data.list()] == ["x-t-2"]
-    assert processes.state(first)[0] in processes.GONE
-    data.begin(id="x-u-1", target="u")
-    assert len(data.list()) == 2
-    data.run("heal", "--all")
-    assert data.healed.read_text() == "was\nwas\n"
-    data.begin(before="echo one")
-    data.begin(id="x-t-2", before="echo two")
-    data.run("heal", "--all")
-    assert data.healed.read_text() == "was\nwas\none\ntwo\n"
+    assert not processes.look(first).is_alive
+    data.begin(id="x-t-3", before="echo now")
+    data.begin(id="x-u-1", target="u", before="echo other")
+    assert data.heal() == ["x-t-3", "x-u-1"]
+    assert data.healed.read_text() == "was\nnow\nother\n"
     assert data.nothing_left()
 
 
@@ -257,12 +257,12 @@ def test_sweep_takes_what_nobody_else_will_end(data: Data) -> None:
     """Given two faults, the timer of one of them killed. Expect the sweep to end that one."""
     data.begin()
     data.begin(id="x-u-1", target="u")
-    assert data.list("--stale") == []
+    assert data.stale() == []
     os.kill(data.timer("x-u-1"), signal.SIGKILL)
-    poll(lambda: [fault["id"] for fault in data.list("--stale")] == ["x-u-1"], LATE)
-    assert json.loads(data.run("sweep"))["healed"] == ["x-u-1"]
+    poll(lambda: data.stale() == ["x-u-1"], LATE)
+    assert data.heal(*data.stale()) == ["x-u-1"]
     assert [fault["id"] for fault in data.list()] == ["x-t-1"]
-    data.run("heal", "--all")
+    data.heal()
 
 
 def test_after_a_reboot_it_is_over(data: Data) -> None:
@@ -272,36 +272,12 @@ def test_after_a_reboot_it_is_over(data: Data) -> None:
     path = data.records.folder / "x-t-1.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "another"}))
     assert data.list()[0]["seconds_left"] == 0
-    data.run("sweep")
+    data.heal(*data.stale())
     assert data.nothing_left()
 
 
-def test_a_signal_reaches_no_other_process() -> None:
-    """Given a process id with a start that is another's. Expect nothing to be signalled."""
-    with subprocess.Popen(["sleep", "60"]) as process:
-        start = processes.state(process.pid)[1]
-        assert not processes.send(signal.SIGKILL, process.pid, start - 1)
-        assert processes.send(signal.SIGSTOP, process.pid, start)
-        assert processes.state(process.pid)[0] == "T"
-        assert processes.send(signal.SIGKILL, process.pid, start)
-        assert not processes.send(signal.SIGCONT, process.pid, start)
-
-
-def test_our_own_modules_need_no_program_of_their_own(data: Data) -> None:
-    """Given a fault whose commands name a Python that is not there."""
-    signal = "/none/python -I -m faults.host signal"
-    with subprocess.Popen(["sleep", "60"]) as process:
-        identity = f"{process.pid} {processes.state(process.pid)[1]}"
-        commands = {"apply": f"{signal} STOP $FAULT_BEFORE", "heal": f"{signal} CONT $FAULT_BEFORE"}
-        data.begin(before=f"echo {identity}", **commands)
-        assert processes.state(process.pid)[0] == "T"
-        data.run("heal", "--all")
-        assert processes.state(process.pid)[0] == "S"
-        process.kill()
-
-
-def test_a_supervised_program_is_found_and_signalled_with_its_children(data: Data) -> None:
-    """Given a supervised program with a child, and one that does not run."""
+def test_a_pause_ends_with_its_process(data: Data) -> None:
+    """Given a supervised program, and one that does not run."""
     socket = data.folder / "run" / "supervisor.sock"
     config = data.folder / "supervisord.conf"
     config.write_text(
@@ -309,28 +285,28 @@ def test_a_supervised_program_is_found_and_signalled_with_its_children(data: Dat
         f"[unix_http_server]\nfile = {socket}\n[program:idle]\ncommand = true\n"
         "autostart = false\n[rpcinterface:supervisor]\nsupervisor.rpcinterface_factory ="
         " supervisor.rpcinterface:make_main_rpcinterface\n"
-        f"[program:node]\ncommand = sh -c 'sleep 60 & echo $! >{data.folder}/child; wait'\n"
+        f"[program:node]\ncommand = sh -c 'touch {data.folder}/started; exec sleep 600'\n"
     )
     module = [sys.executable, "-m", "supervisor.supervisord", "--nodaemon", "-c", str(config)]
     with subprocess.Popen(module, stdout=subprocess.DEVNULL) as supervisord:
-        poll((data.folder / "child").exists)
-        pid, start = data.run("identify", "node").split()
-        child = int((data.folder / "child").read_text())
+        try:
+            poll((data.folder / "started").exists)
+            pid, _ = data.begin(fault=Pause(program="node"))
+            assert (processes.look(pid).state, len(data.list())) == ("T", 1)
+            os.kill(pid, signal.SIGKILL)
+            poll(lambda: data.list() == [] and data.nothing_left(), LATE)
+            assert "idle does not run" in data.begin(fault=Pause(program="idle"), code=1)
+            assert "no program named none" in data.begin(fault=Pause(program="none"), code=1)
+        finally:
+            supervisord.terminate()
+    assert "supervisord does not answer" in data.begin(fault=Pause(program="node"), code=1)
 
-        def signal_group(name: str) -> None:
-            words = [*PROGRAM, "signal", name, pid, start, "--group"]
-            subprocess.run(words, cwd=CHECKOUT, check=True)
 
-        signal_group("STOP")
-        assert processes.state(int(pid))[0] == "T"
-        poll(lambda: processes.state(child)[0] == "T")
-        signal_group("CONT")
-        poll(lambda: processes.state(child)[0] == "S")
-        signal_group("KILL")
-        poll(lambda: processes.state(child)[0] in processes.GONE)
-        assert data.run("identify", "idle", code=1) == "idle does not run: fab status\n"
-        supervisord.terminate()
-    assert "supervisord does not answer" in data.run("identify", "node", code=1)
+@pytest.mark.parametrize(
+    "change", [{"version": 0}, {"action": "Unheard"}, {"arguments": {"colour": "red"}}]
+)
+def test_a_request_of_another_version_is_refused(data: Data, change: dict[str, Any]) -> None:
+    assert data.send(encode(ListFaults()) | change)["error"]["kind"] == "outdated"
 
 
 def test_a_waiting_lock_is_not_waited_for_for_ever(
@@ -340,7 +316,7 @@ def test_a_waiting_lock_is_not_waited_for_for_ever(
     monkeypatch.setattr("provision.agent.records.records.LOCK_SECONDS", 0.3)
     data.begin()
     with data.records.lock():
-        assert engine.heal(data.records, lambda _: True)["healed"] == ["x-t-1"]
+        assert len(EndFaults().run(str(data.folder))["ended"]) == 1
     assert data.nothing_left()
 
 
@@ -351,7 +327,7 @@ def test_the_record_of_a_later_version_is_healed(data: Data) -> None:
         path.write_text(json.dumps(json.loads(path.read_text()) | {"colour": "red"}))
     # Expect it to be listed, and to be healed
     assert [(fault["id"], fault["stale"]) for fault in data.list()] == [("x-t-1", False)]
-    data.run("heal", "--all")
+    data.heal()
     assert data.healed.read_text() == "was\n"
     assert data.nothing_left()
 
@@ -361,10 +337,10 @@ def test_a_damaged_record_is_named(data: Data, text: str) -> None:
     data.records.folder.mkdir()
     path = data.records.folder / "x-t-1.json"
     path.write_text(text)
-    for verb in ("list", "sweep"):
-        said = data.run(verb, code=1)
+    for request in (ListFaults(), EndFaults()):
+        said = data.call(request, code=1)
         assert said.startswith(f"{path}: damaged: ")
-        assert said.endswith("undo that fault by hand, then remove the file\n")
+        assert said.endswith("undo that fault by hand, then remove the file")
 
 
 def test_a_command_that_takes_too_long_ends_with_all_that_it_started(
@@ -372,13 +348,13 @@ def test_a_command_that_takes_too_long_ends_with_all_that_it_started(
 ) -> None:
     """Given a command whose child waits, as iptables does for its lock. Expect the fault to fail in
     time, and the child not to go on."""
-    monkeypatch.setattr(engine, "COMMAND_SECONDS", 0.5)
+    monkeypatch.setattr(commands, "COMMAND_SECONDS", 0.5)
     data = Data(tmp_path)
     pid = tmp_path / "pid"
     apply = f"sh -c 'echo $$ >{pid}; exec sleep 1000'; touch {data.broken}"
-    with pytest.raises(engine.FaultCommandError, match="no end after"):
-        engine.begin(data.records, engine.FaultRequest(**json.loads(data.order(apply=apply))))
-    poll(lambda: processes.state(int(pid.read_text()))[0] in processes.GONE)
+    with pytest.raises(TimeoutError, match="timed out after"):
+        data.order(apply=apply).run(str(tmp_path))
+    poll(lambda: processes.look(int(pid.read_text())).state in processes.GONE)
     assert not data.broken.exists()
 
 
@@ -393,9 +369,9 @@ def test_harm_that_is_done_again_until_the_end(data: Data) -> None:
     )
     timer = data.timer()
     poll(lambda: len(done.read_text().splitlines()) > 3)
-    data.run("heal", "x-t-1")
+    data.heal("x-t-1")
     assert data.healed.read_text().strip() == str(len(done.read_text().splitlines()))
-    assert processes.state(timer)[0] in processes.GONE
+    assert processes.look(timer).state in processes.GONE
 
 
 def test_the_history_has_what_began_and_ended(data: Data) -> None:
@@ -407,9 +383,9 @@ def test_the_history_has_what_began_and_ended(data: Data) -> None:
     broken = float(data.broken.read_text())
     data.begin(id="x-u-1", target="u", seconds=0.1)
     data.begin(id="x-v-1", target="v", apply="exit 3", code=1)
-    data.run("note", "kill-worker", "worker-0", "killed by SIGKILL", str(time.time()))
+    data.begin(id="kill-1", kind="kill-worker", target="worker-0", seconds=0, apply=":")
     poll(lambda: [fault["id"] for fault in data.list()] == ["x-t-2"], LATE)
-    told = json.loads(data.run("history", "--since", "0"))
+    told = data.history()
     assert [one["id"] for one in told[:3]] == ["x-t-1", "x-t-2", "x-u-1"]
     replaced, in_force, timed_out, killed = told
     assert replaced["began"] < replaced["ended"] < broken < in_force["began"]
@@ -420,17 +396,17 @@ def test_the_history_has_what_began_and_ended(data: Data) -> None:
     file = data.folder / "run" / "faults.history"
     assert file.stat().st_mode & 0o777 == 0o600
     # If it is asked since a later time, expect what was in force then
-    later = json.loads(data.run("history", "--since", str(time.time())))
+    later = data.history(time.time())
     assert [one["id"] for one in later] == ["x-t-2"]
-    data.run("heal", "--all")
+    data.heal()
 
 
 def test_the_history_is_bounded_and_in_nobodys_way(
     data: Data, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(history, "LARGEST", 300)
+    monkeypatch.setattr(history, "LARGEST", 400)
     for number in range(20):
-        history.add_moment(data.records.folder, "kill-worker", f"worker-{number}", "killed", 1.0)
+        data.order(id=f"kill-{number}", target=f"worker-{number}", seconds=0).run(str(data.folder))
     kept = [one["target"] for one in history.since(history.read(data.records.folder), 0)]
     assert 2 <= len(kept) < 10
     assert kept[-1] == "worker-19"
@@ -439,5 +415,5 @@ def test_the_history_is_bounded_and_in_nobodys_way(
     file.unlink()
     file.mkdir()
     data.begin()
-    data.run("heal", "x-t-1")
+    data.heal("x-t-1")
     assert data.nothing_left()

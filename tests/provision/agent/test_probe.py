@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import socket
-from errno import ECONNREFUSED
 
 import pytest
 
-from provision.agent.probe import probe
+from provision.agent.probe import Probe
 
 
 @pytest.mark.parametrize("seconds", [5.0, 0.0], ids=["in time", "its time is over at once"])
@@ -18,4 +16,5 @@ def test_an_answer_that_has_come_is_seen(seconds: float) -> None:
         mute.bind(("127.0.0.1", 0))
         open_, closed = (f"127.0.0.1:{one.getsockname()[1]}" for one in (server, mute))
         # If both are tried, however late the probe gets to look; expect what the kernel answered
-        assert probe([open_, closed], seconds) == {open_: "", closed: os.strerror(ECONNREFUSED)}
+        found = Probe(targets=[open_, closed], seconds=seconds).run("")
+        assert found == {open_: "", closed: "ECONNREFUSED"}

@@ -9,9 +9,8 @@ import subprocess
 
 import pytest
 
-from cgroups import members
-from provision.connect import agent_fork
 from cgroups import processes
+from provision.agent.programs import process_tree
 from provision.connect.loopback import LoopbackConnector
 from provision.inventory.model import Host
 from tests.netns import poll
@@ -35,16 +34,9 @@ def test_a_command_gets_its_input() -> None:
 
 def test_signals_reach_exactly_their_process() -> None:
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        start = processes.state(child.pid)[1]
-        assert not processes.send(signal.SIGKILL, child.pid, start + 1)
-        assert processes.send(signal.SIGSTOP, child.pid, start)
-        assert processes.state(child.pid)[0] == "T"
-        members.send(signal.SIGKILL, members.look(child.pid))
+        process = processes.look(child.pid)
+        process._replace(start=process.start + 1).send(signal.SIGKILL)
+        process_tree.of(process).pause()
+        assert processes.look(child.pid).state == "T"
+        process.send(signal.SIGKILL)
         poll(lambda: child.poll() == -signal.SIGKILL)
-
-
-def test_a_fork_is_waited_for() -> None:
-    def fail() -> None:
-        raise SystemExit(3)
-
-    assert agent_fork.run(fail, (), 60) == 3

@@ -19,6 +19,8 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from cgroups.detect import hierarchy
+from provision.agent.legacy import ShellFault
+from provision.agent.protocol import encode
 from provision.connect.contract import ConnectionFailed
 from provision.connect.factory import connect
 from provision.inventory.model import Host
@@ -192,7 +194,8 @@ def test_destroy_ends_faults_or_says_which_it_could_not(provisioned: TestCluster
     partition(provisioned, isolate="h2", for_=3600)
     (record,) = (provisioned.folder("h2") / "run/faults").glob("*.json")
     whole = record.read_text()
-    record.write_text(json.dumps(json.loads(whole) | {"heal": "echo no way >&2; exit 3"}))
+    stuck = encode(ShellFault(undo="echo no way >&2; exit 3"))
+    record.write_text(json.dumps(json.loads(whole) | {"effect": stuck, "before": ""}))
     answer = provisioned.json("destroy", "--yes", code=1)["hosts"]
     assert answer["h1"]["failed"] == 0
     assert not provisioned.folder("h1").exists()

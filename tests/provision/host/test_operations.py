@@ -14,7 +14,7 @@ import pytest
 
 from provision.host import operations
 from provision.host.actions import PreconditionError
-from provision.host.gathering.facts import Facts, Listener, PathFact, UserFact
+from provision.host.gathering.facts import Facts, PathFact, UserFact
 from provision.host.supervisord import supervision
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"
@@ -45,8 +45,6 @@ def facts_from(raw: dict[str, Any]) -> Facts:
         built[name] = frozenset(raw.get(name, ()))
     built["paths"] = {path: PathFact(**fact) for path, fact in raw.get("paths", {}).items()}
     built["users"] = {name: UserFact(**fact) for name, fact in raw.get("users", {}).items()}
-    for name in ("listeners", "sentinel_listeners"):
-        built[name] = tuple(Listener(**fact) for fact in raw.get(name, ()))
     return Facts(**built)
 
 

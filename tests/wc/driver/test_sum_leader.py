@@ -257,6 +257,6 @@ def test_a_driver_that_stops_before_it_has_summed_up(cluster: Cluster, tmp_path:
     assert cluster.counts_of("stopped", others) == [expected] * 2
     drivers[first].send_signal(signal.SIGCONT)
     pid = drivers[first].pid
-    eventually(lambda: processes.state(pid)[0] != "T", f"driver {pid} goes on")
+    eventually(lambda: processes.look(pid).state != "T", f"driver {pid} goes on")
     cluster.wait("stopped")
     assert cluster.counts("stopped") == [expected] * 3

@@ -394,7 +394,7 @@ def stop_with_a_split(cluster: Cluster, job: str, worker: Process) -> None:
         worker.send_signal(signal.SIGCONT)
         time.sleep(0.01)  # the moment itself, not a wait for one
         worker.send_signal(signal.SIGSTOP)
-        eventually(lambda: processes.state(worker.pid)[0] == "T", "the worker stands still")
+        eventually(lambda: processes.look(worker.pid).state == "T", "the worker stands still")
         # Without the queue there is no group to ask about, and the driver has yet to make it.
         if not client.exists(tasks):
             return False

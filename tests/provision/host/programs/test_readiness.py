@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from provision.agent.programs.ready import NotReady
 from provision.host.programs.readiness import Watch
 
 #: The seconds at which supervisord starts a program that ends at once.
@@ -24,8 +25,9 @@ def test_it_gets_time_while_a_peer_starts(peer: str, ready_at: int, given_up: in
 
     def is_broken(now: int) -> bool:
         ended = max(start for start in STARTS if start <= now)
-        reasons = {"h2": {"node": f"does not run; it ended at 12:00:{ended:02}"}}
-        others = {"h1": {peer: "tcp:198.18.0.1:80: Connection refused"}} if now < ready_at else {}
+        reasons = {"h2": {"node": NotReady(reason="down", ended_at=1 + ended, is_final=False)}}
+        starting = NotReady(reason="refused", ended_at=0, is_final=False)
+        others = {"h1": {peer: starting}} if now < ready_at else {}
         return watch.broken(reasons | others, now) == {("h2", "node")}
 
     assert next(filter(is_broken, range(60)), None) == given_up

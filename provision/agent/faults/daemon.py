@@ -1,0 +1,49 @@
+"""Run a function in a daemon, such as the timer that ends a fault.
+
+The daemon has its own session, no standard streams, init as its parent and / as its working
+directory. It therefore survives the command that started it, the SSH connection and supervisord.
+Its code is in memory, so it also survives the removal of its files.
+"""
+
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+
+from cgroups import processes
+from cgroups.processes import Process
+
+
+def start(main: Callable[[], None], keep: int | None = None) -> Process:
+    """Fork a daemon that calls `main`. Of our file descriptors, it gets only `keep`."""
+    reading, writing = os.pipe()
+    if (child := os.fork()) == 0:
+        try:
+            os.setsid()
+            if os.fork() == 0:
+                _detach({writing, keep})
+                os.write(writing, b"%d" % os.getpid())
+                os.close(writing)
+                main()
+        finally:
+            os._exit(0)
+    os.close(writing)
+    os.waitpid(child, 0)
+    with open(reading, "rb", buffering=0) as pipe:
+        if not (pid := pipe.read(16)):
+            raise OSError("The fault's background process did not start, so nothing was broken.")
+    return processes.look(int(pid))
+
+
+def _detach(kept: set[int | None]) -> None:
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
+        signal.signal(number, signal.SIG_IGN)
+    os.chdir("/")
+    null = os.open(os.devnull, os.O_RDWR)
+    for stream in range(3):
+        os.dup2(null, stream)
+    # This includes the records' lock, which our parent could not release otherwise.
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        if descriptor > 2 and descriptor not in kept:
+            with suppress(OSError):  # the descriptor of listdir itself is closed already
+                os.close(descriptor)

@@ -1,0 +1,81 @@
+"""This host's part of a network partition."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TypedDict
+
+from provision.agent.faults import iptables, nfqueue, tc
+from provision.agent.faults.fault import Fault
+from provision.agent.records.records import Record
+
+
+class Hold(TypedDict):
+    """A delay by NFQUEUE, for `seconds`. `senders` has the hosts' addresses by name."""
+
+    senders: dict[str, str]
+    seconds: float
+    delay: float
+    jitter: float
+
+
+class Partition(Fault):
+    """Firewall rules, with a `queue` of tc or a `hold` if packets are slowed instead of dropped.
+
+    `ports` are the ones that the rules select, if any. `fab heal` tests them.
+    """
+
+    cluster: str
+    rules: Sequence[iptables.Rule]
+    ports: Sequence[int] = ()
+    queue: tc.Queue | None = None
+    hold: Hold | None = None
+
+    def prepare(self, folder: str) -> list[int] | None:
+        """Start the process that holds packets. Return its queue's number, its ID and its start."""
+        if not self.hold:
+            return None
+        # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
+        ours = f"-A {iptables.chain(self.cluster, 'INPUT')} "
+        holding = [r for r in iptables.listing("mangle") if r.startswith(ours) and "NFQUEUE" in r]
+        for name, address in self.hold["senders"].items():
+            if any(f"-s {address}/" in rule for rule in holding):
+                raise OSError(
+                    f"Packets from {name} are already delayed, and a link can have only one --delay"
+                    " at a time. Run `fab heal` first."
+                )
+        return nfqueue.start(self.hold["seconds"], self.hold["delay"], self.hold["jitter"])
+
+    def inject(self, folder: str, record: Record) -> None:
+        if self.queue:
+            tc.add(self.queue)
+        iptables.add(self.cluster, record.id, [_with_queue(rule, record) for rule in self.rules])
+
+    def heal(self, folder: str, record: Record) -> None:
+        if record.before:
+            nfqueue.stop(*record.before[1:])
+        iptables.remove(self.cluster, record.id, self.rules)
+        if self.queue:
+            tc.remove(self.queue)
+
+
+class StallClients(Fault):
+    """On a host without a firewall: create the `files` that make our Redis clients stall."""
+
+    files: Sequence[str]
+
+    def inject(self, folder: str, record: Record) -> None:
+        for path in map(Path, self.files):
+            path.parent.mkdir(exist_ok=True)
+            path.parent.chmod(0o755)  # the workers list it, whatever root's umask is
+            path.touch()
+
+    def heal(self, folder: str, record: Record) -> None:
+        for path in map(Path, self.files):
+            path.unlink(missing_ok=True)
+
+
+def _with_queue(rule: iptables.Rule, record: Record) -> iptables.Rule:
+    if not rule["text"].endswith("-j NFQUEUE"):
+        return rule
+    # With --queue-bypass, packets pass if the process that holds them has died.
+    return rule | {"text": f"{rule['text']} --queue-num {record.before[0]} --queue-bypass"}

@@ -1,0 +1,89 @@
+"""Kill, pause and stop a supervised program.
+
+`record.before` is the ID and start time of its main process, so a process that has been restarted
+in the meantime is never signalled by mistake.
+"""
+
+from contextlib import suppress
+from typing import ClassVar
+
+from cgroups import processes
+from cgroups.processes import Process
+from provision.agent.faults.fault import Fault
+from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.records.records import Record
+
+
+def identify(folder: str, program: str) -> list[int]:
+    """Return the ID and start time of a program's main process. Raises OSError if it is down."""
+    if not (main := supervisord.main_process(folder, program)).is_alive:
+        raise OSError(f"{program} does not run. Run `fab status` to see why.")
+    return [main.pid, main.start]
+
+
+def target(record: Record) -> Process:
+    """Return the process that `identify` found. Raises OSError if it has exited since."""
+    if not (main := processes.find(*record.before)).is_alive:
+        raise OSError(f"Process {main.pid} exited before it could be signalled. Try again.")
+    return main
+
+
+def _resume(record: Record, *, with_children: bool = False) -> None:
+    if record.before and (main := processes.find(*record.before)).is_alive:
+        process_tree.of(main, with_children=with_children).resume()
+
+
+class Kill(Fault):
+    """SIGKILL, after which supervisord restarts the program."""
+
+    program: str
+
+    def prepare(self, folder: str) -> list[int]:
+        return identify(folder, self.program)
+
+    def inject(self, folder: str, record: Record) -> None:
+        process_tree.kill_program(target(record))
+
+
+class Pause(Fault):
+    """SIGSTOP. The fault ends with the process, because its replacement runs normally."""
+
+    program: str
+
+    def prepare(self, folder: str) -> list[int]:
+        return identify(folder, self.program)
+
+    def inject(self, folder: str, record: Record) -> None:
+        process_tree.of(target(record)).pause()
+
+    def heal(self, folder: str, record: Record) -> None:
+        _resume(record)
+
+    def is_over(self, folder: str, record: Record) -> bool:
+        return not processes.find(*record.before).is_alive
+
+
+class Stop(Fault):
+    """SIGTERM, or SIGKILL with `kill`, and the program stays down."""
+
+    inherits: ClassVar[bool] = True  # a program that is down has no process to identify
+    timeout: ClassVar[float] = lifecycle.LONGEST_STOP_SECONDS
+
+    program: str
+    kill: bool = False
+
+    def prepare(self, folder: str) -> list[int]:
+        return identify(folder, self.program) if self.kill else []
+
+    def inject(self, folder: str, record: Record) -> None:
+        lifecycle.stop(folder, [self.program], kill=self.kill)
+
+    def heal(self, folder: str, record: Record) -> None:
+        _resume(record, with_children=True)  # an interrupted kill may have left the program paused
+        lifecycle.start(folder, [self.program], ending=[record.id])
+
+    def is_over(self, folder: str, record: Record) -> bool:
+        """Notice a start that bypassed us, such as by supervisorctl or a restart of supervisord."""
+        with suppress(OSError):
+            return supervisord.info(folder, self.program)["statename"] in ("STARTING", "RUNNING")
+        return False

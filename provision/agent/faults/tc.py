@@ -1,0 +1,66 @@
+"""Limit and delay outgoing packets with tc. An iptables rule selects the packets."""
+
+import time
+from typing import TypedDict
+
+from provision.agent.commands import run
+
+#: The most packets that may wait on a host.
+LIMIT = 50_000
+UNLIMITED = "100gbit"
+#: A removed netem drops the packets that it holds, so healing waits for them: at most so long.
+DRAIN_SECONDS = 1.0
+
+
+class Queue(TypedDict):
+    """Packets classified as `HANDLE:1` leave at most at `rate`, each `delay` later.
+
+    `address` is the host's own: the queue goes on the device that has it. An empty rate means
+    none. `delay` and `jitter` are in seconds.
+    """
+
+    handle: str
+    address: str
+    rate: str
+    delay: float
+    jitter: float
+
+
+def add(queue: Queue) -> None:
+    handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
+    if not (device := _device(queue)):
+        raise OSError(f"No network device has the address {queue['address']}.")
+    if _root_handles(device) - {"0:"}:  # leave the queue of another program or fault alone
+        raise OSError(
+            f"{device} already has a queue, and a host can have only one --rate or --delay at a"
+            " time. Run `fab heal` first."
+        )
+    try:
+        _tc(f"qdisc add dev {device} root handle {handle} htb")
+    except OSError as error:
+        raise OSError(f"--rate needs the kernel module sch_htb ({error}). Try --loss.") from None
+    _tc(f"class add dev {device} parent {handle} classid {handle}1 htb rate {rate} burst 16kb")
+    if queue["delay"]:
+        times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"
+        _tc(f"qdisc add dev {device} parent {handle}1 netem delay {times} limit {LIMIT}")
+
+
+def remove(queue: Queue) -> None:
+    """Remove the queue by its exact handle. The device may be gone, and the queue with it."""
+    handle = f"{queue['handle']}:"
+    if (device := _device(queue)) and handle in _root_handles(device):
+        time.sleep(min(queue["delay"] + queue["jitter"], DRAIN_SECONDS) if queue["delay"] else 0)
+        _tc(f"qdisc del dev {device} root handle {handle}")
+
+
+def _tc(arguments: str) -> str:
+    return run("tc", *arguments.split())
+
+
+def _root_handles(device: str) -> set[str]:
+    return {line.split()[2] for line in _tc(f"qdisc show dev {device} root").splitlines()}
+
+
+def _device(queue: Queue) -> str:
+    words = run("ip", "-o", "-4", "address", "show", "to", queue["address"]).split()
+    return words[1] if words else ""

@@ -1,0 +1,70 @@
+"""Faults that only the word count's programs can have: crash points and a wiped Redis."""
+
+import json
+import signal
+from contextlib import suppress
+from pathlib import Path
+
+from cgroups import processes
+from provision.agent import commands, files, users
+from provision.agent.faults import process
+from provision.agent.faults.fault import Fault
+from provision.agent.programs import process_tree, supervisord
+from provision.agent.records.records import Record
+
+
+class ArmCrashPoint(Fault):
+    """Tell a worker to die at a crash point (wc/worker/crash_points.py), through a file.
+
+    The worker's `user` writes the file, because root must not follow a link that it has planted.
+    """
+
+    worker: str
+    user: str
+    at: str
+    probability: float
+    once: bool
+
+    def inject(self, folder: str, record: Record) -> None:
+        order = {"at": self.at, "probability": self.probability, "once": self.once}
+        path = Path(folder, "crash", f"{self.worker}.json")
+        with users.acting_as(*users.ids(self.user)):
+            files.replace(path, json.dumps(order), durably=False)
+        self._notify(folder)
+
+    def heal(self, folder: str, record: Record) -> None:
+        Path(folder, "crash", f"{self.worker}.json").unlink(missing_ok=True)
+        self._notify(folder)
+
+    def _notify(self, folder: str) -> None:
+        """Have the worker read the file again.
+
+        SIGUSR1 would kill a worker that is still starting. That one reads the file in any case,
+        after it has installed its handler.
+        """
+        with suppress(OSError):
+            worker = supervisord.main_process(folder, self.worker)
+            is_worker = "wc.worker" in processes.command_line(worker.pid)  # not supervisord's fork
+            if is_worker and processes.has_signal(worker.pid, "SigCgt", signal.SIGUSR1):
+                worker.send(signal.SIGUSR1)
+
+
+class WipeRedis(Fault):
+    """Pause Redis and any child that is writing a checkpoint, delete the files, and kill both.
+
+    Neither can write another file, so the next Redis starts empty.
+    """
+
+    user: str
+
+    def prepare(self, folder: str) -> list[int]:
+        return process.identify(folder, "redis")
+
+    def inject(self, folder: str, record: Record) -> None:
+        process_tree.of(process.target(record), with_children=True).pause()
+        commands.empty_folder(f"{folder}/redis/", *users.ids(self.user))
+        commands.run("sync", f"{folder}/redis/")
+        self.heal(folder, record)
+
+    def heal(self, folder: str, record: Record) -> None:
+        process_tree.kill_program(processes.find(*record.before), with_children=True)

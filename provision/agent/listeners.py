@@ -1,0 +1,60 @@
+"""Find out which processes listen on a port that provisioning needs."""
+
+import os
+import sys
+import time
+from contextlib import nullcontext, suppress
+from pathlib import Path
+
+from cgroups import processes
+from provision.agent import users
+
+ENDING_SECONDS, POLL_SECONDS = 10.0, 0.1
+LISTENING = "0A"
+
+
+def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
+    """Return the address, process and working directory of each socket that is in the port's way.
+
+    A process that is exiting still has its socket but no working directory, so we wait for it.
+    """
+    deadline = time.monotonic() + ENDING_SECONDS
+    while True:
+        rows = [(*found, _holder(name)) for name, found in _sockets(address, port).items()]
+        is_ending = any(not holder and os.geteuid() in (0, user) for _, user, holder in rows)
+        if not is_ending or time.monotonic() > deadline:
+            return [(at, *(holder or (f"a program of user {uid}", ""))) for at, uid, holder in rows]
+        time.sleep(POLL_SECONDS)
+
+
+def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
+    """Return the address and the user's number of each listening socket, by its name in /proc."""
+    number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
+    names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
+    found = {}
+    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
+        with open(table) as lines:
+            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
+                where, _, there = local.partition(":")
+                if state == LISTENING and there == f"{port:04X}" and where in names:
+                    found[f"socket:[{inode}]"] = names[where], int(user)
+    return found
+
+
+def _holder(socket: str) -> tuple[str, str] | None:
+    """Return a process that has the socket, and its working directory, if we can see one."""
+    for process in processes.all_processes():
+        with suppress(OSError):  # it has exited, or belongs to another user
+            owner = os.stat(folder := f"/proc/{process.pid}")
+            # A container's root may look into a process only as its user.
+            is_visible = os.access(f"{folder}/cwd", os.F_OK)
+            with nullcontext() if is_visible else users.acting_as(owner.st_uid, owner.st_gid):
+                if socket in map(_link, Path(folder, "fd").iterdir()):
+                    return f"{process.name} (pid {process.pid})", os.readlink(f"{folder}/cwd")
+    return None
+
+
+def _link(path: Path) -> str:
+    with suppress(FileNotFoundError):  # it was closed meanwhile
+        return os.readlink(path)
+    return ""

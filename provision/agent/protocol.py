@@ -1,0 +1,88 @@
+"""The messages that the controller and the agent exchange, and their JSON encoding.
+
+    request:  {"version": 1, "action": "StartFault", "arguments": {...}}
+    reply:    {"result": ...}  or  {"error": {"kind": "not_provisioned", "message": "..."}}
+
+Each request is a class. The controller creates an instance, and the agent calls its `run` method.
+"""
+
+from importlib import import_module
+from typing import Any, ClassVar, Generic, Literal, TypeVar, dataclass_transform
+
+#: Increase this when an existing message changes its meaning.
+VERSION = 1
+#: All messages, by module. Fault records contain these names, so they must never change.
+MESSAGES = {
+    "faults.engine": ("StartFault", "EndFaults", "ListFaults"),
+    "faults.process": ("Kill", "Pause", "Stop"),
+    "faults.cpu": ("LimitCpu", "MeasureCpu"),
+    "faults.word_count": ("ArmCrashPoint", "WipeRedis"),
+    "faults.partition": ("Partition", "StallClients"),
+    "faults.power": ("PowerCut", "FinishPowerCut"),
+    "faults.full_disk": ("FillDisk",),
+    "programs.lifecycle": ("StartPrograms", "RestartPrograms", "KillPrograms"),
+    "programs.ready": ("AwaitReady",),
+    "programs.terminate": ("TerminateAll",),
+    "disk": ("ManageDisk",),
+    "inspection": ("Inspect",),
+    "probe": ("Probe", "MeasureRoundTrips"),
+    "snapshot": ("TakeSnapshots",),
+    "legacy": ("ShellFault",),
+}
+
+OUTDATED = "This host has another version of faultline. Run `fab provision`."
+
+R = TypeVar("R")
+ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]
+
+
+class RequestError(Exception):
+    """The agent cannot carry out a request. Any other exception is reported as "failed"."""
+
+    def __init__(self, kind: ErrorKind, message: str) -> None:
+        super().__init__(message)
+        self.kind = kind
+
+
+@dataclass_transform(kw_only_default=True)
+class Message:
+    """Like a dataclass with JSON values. Importing `dataclasses` would slow down every call."""
+
+    def __init__(self, **arguments: Any) -> None:
+        vars(self).update(arguments)
+
+
+class Request(Message, Generic[R]):
+    #: False if a copy of the agent that the controller has sent along may run it.
+    needs_installed_agent: ClassVar[bool] = False
+
+    def run(self, folder: str) -> R:
+        """Carry out the request on the host whose data folder is `folder`."""
+        raise NotImplementedError
+
+    def timeout(self) -> float:
+        """Return how many seconds the controller waits for the reply."""
+        return 90
+
+
+def encode(message: Message) -> dict[str, Any]:
+    arguments = {
+        name: encode(value) if isinstance(value, Message) else value
+        for name, value in vars(message).items()
+    }
+    return {"version": VERSION, "action": type(message).__name__, "arguments": arguments}
+
+
+def decode(encoded: dict[str, Any]) -> Any:
+    """Return the message that `encode` describes. Raises RequestError if it is unknown here."""
+    action, arguments = encoded["action"], encoded["arguments"]
+    module = next((module for module, names in MESSAGES.items() if action in names), None)
+    kind = getattr(import_module(f"provision.agent.{module}"), action) if module else None
+    if not kind or encoded["version"] != VERSION or arguments.keys() - kind.__annotations__.keys():
+        raise RequestError("outdated", OUTDATED)
+    nested = {
+        name: decode(value)
+        for name, value in arguments.items()
+        if isinstance(value, dict) and "action" in value
+    }
+    return kind(**arguments | nested)

@@ -1,0 +1,35 @@
+"""Drop root's privileges for a moment, so that file permissions and firewall rules apply."""
+
+import os
+import pwd
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from provision.agent.protocol import RequestError
+
+
+def ids(user: str) -> tuple[int, int]:
+    """Return a user's UID and GID. In a cluster with a single user, "root" means that user."""
+    if user == "root":
+        return os.getuid(), os.getgid()
+    try:
+        return pwd.getpwnam(user)[2:4]
+    except KeyError:
+        raise RequestError("not_provisioned", f"The user {user} does not exist.") from None
+
+
+@contextmanager
+def acting_as(uid: int, gid: int) -> Iterator[None]:
+    if uid == os.geteuid():
+        yield
+        return
+    groups = os.getgroups()
+    os.setgroups([])
+    try:
+        os.setegid(gid)
+        os.seteuid(uid)
+        yield
+    finally:
+        os.seteuid(os.getuid())
+        os.setegid(os.getgid())
+        os.setgroups(groups)
