@@ -1,4 +1,4 @@
-"""A cluster that one can break on purpose, and what stays right meanwhile.
+"""Break a cluster on purpose, and check that it stays correct. Runs on the controller.
 
 cluster = faultline.Cluster("inventory.toml")
 with cluster.partition(isolate="h3"):
@@ -6,8 +6,11 @@ with cluster.partition(isolate="h3"):
 cluster.verify()
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
+
+from faultline.moved import MovedModules
 
 if TYPE_CHECKING:
     from faultline.api import Cluster
@@ -20,10 +23,11 @@ _MODULES = {
     "Error": "faultline.tasks.command",
     "History": "faultline.history.recording",
 }
+sys.meta_path.append(MovedModules())  # last, so that it is asked only for modules that are missing
 
 
 def __getattr__(name: str) -> object:
-    """Import a name at its first use: parts that run on hosts need none of them."""
+    """Import a name at its first use: importing all of them is slow."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = globals()[name] = getattr(import_module(_MODULES[name]), name)

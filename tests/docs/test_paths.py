@@ -6,15 +6,14 @@ own folders; besides, names of source files.
 
 from __future__ import annotations
 
-import inspect
 import re
 from collections.abc import Iterator
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 
 import fabfile
+from faultline import results
 from faultline.api import COMMANDS
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -135,8 +134,9 @@ def test_python_md_has_the_keys_of_every_result() -> None:
     text = (CHECKOUT / "docs/python.md").read_text()
     rows = dict(re.findall(r"^\| [^|]+ \| `(\w+)` \| (.+) \|$", text, re.MULTILINE))
     for command in COMMANDS.values():
-        source = Path(inspect.getfile(command.body)).read_text()
-        for name in re.findall(r"[A-Z]\w+", command.body.__annotations__["return"])[1:]:
-            if module := re.search(rf"^    from (\S+) import .*\b{name}\b", source, re.MULTILINE):
-                keys = getattr(import_module(module[1]), name).__annotations__
-                assert {key for key in keys if f"`{key}`" not in rows[name]} == set(), name
+        for name in re.findall(r"(?:Result\[|\| )(\w+)", command.body.__annotations__["return"]):
+            if name == "dict":  # `experiment` returns a part of a Report
+                continue
+            keys = getattr(results, name).__annotations__
+            assert {key for key in keys if f"`{key}`" not in rows[name]} == set(), name
+    assert set(rows) == set(results.__all__)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 
 import fabfile
 import faultline
+from faultline import results
 from tests.netns import netns_cluster
 
 LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
@@ -19,6 +21,25 @@ LINES = Path(__file__).with_name("released.txt").read_text().splitlines()
 TABLES: dict[str, Any] = {
     "programs": [{"name": "node", "command": "sleep 3000"}],
     "workers": {"per_host": 1},
+}
+#: The result types that the released commit had below faultline.control.
+MOVED_TYPES = {
+    "operations.checkpoint": "Checkpoints",
+    "operations.connect": "Place",
+    "operations.job_list": "Deleted Jobs",
+    "operations.jobs": "JobResult",
+    "operations.logs": "Log",
+    "operations.map_reduce": "Output",
+    "operations.own_programs": "Readiness",
+    "operations.record_history": "Recorded",
+    "operations.repair": "Transfer",
+    "operations.revising": "Retried",
+    "operations.runs": "Runs Timeline",
+    "operations.stream": "EndedStream StreamResult Windows",
+    "operations.words": "Counts",
+    "read_repair": "Repair",
+    "status.gathering": "Status",
+    "verify": "Verdict",
 }
 
 
@@ -51,6 +72,13 @@ def test_commands_and_options() -> None:
         flags = contexts[name].flags.items()
         assert set(options.split()) <= {flag + "=" * kind.takes_value for flag, kind in flags}, name
         assert callable(getattr(faultline.Cluster, name.replace("-", "_")))
+
+
+@pytest.mark.parametrize("module", MOVED_TYPES)
+def test_result_types_keep_their_import_paths(module: str) -> None:
+    moved = import_module(f"faultline.control.{module}")
+    for name in MOVED_TYPES[module].split():
+        assert getattr(moved, name) is getattr(results, name)
 
 
 @pytest.mark.cluster

@@ -1,0 +1,51 @@
+"""Keep the earlier import paths of the result types, and of `python -m` entries, working."""
+
+from importlib.machinery import ModuleSpec
+from types import CodeType, ModuleType
+
+_OLD = "faultline.control.operations"
+MOVED = {
+    f"{_OLD}.checkpoint": "faultline.replicas.checkpoint",
+    f"{_OLD}.connect": "faultline.replicas.connect",
+    f"{_OLD}.job_list": "faultline.jobs.list_and_delete",
+    f"{_OLD}.jobs": "faultline.jobs.start_job",
+    f"{_OLD}.logs": "faultline.observe.logs",
+    f"{_OLD}.map_reduce": "faultline.jobs.run_map_reduce",
+    f"{_OLD}.own_programs": "provision.restart",
+    f"{_OLD}.record_history": "faultline.runs.record_history",
+    f"{_OLD}.repair": "faultline.replicas.merge_counters",
+    f"{_OLD}.revising": "faultline.jobs.revise_job",
+    f"{_OLD}.runs": "faultline.observe.runs",
+    f"{_OLD}.stream": "faultline.jobs.run_stream",
+    f"{_OLD}.words": "faultline.counts.words",
+    "faultline.control.read_repair": "faultline.replicas.read_repair",
+    "faultline.control.status.gathering": "faultline.observe.status.gathering",
+    "faultline.control.verify": "faultline.counts.comparison",
+    "faultline.grader.sandbox_main": "faultline.grader.sandbox.__main__",
+}
+FORWARD = """
+import importlib, runpy, sys
+if __name__ == "__main__":
+    runpy.run_module({0!r}, run_name="__main__")
+else:
+    sys.modules[__name__] = importlib.import_module({0!r})
+"""
+
+
+class MovedModules:
+    """An importer that forwards each old name to its new one. The old packages are empty."""
+
+    def find_spec(self, name: str, *_: object, **__: object) -> ModuleSpec | None:
+        is_package = name.startswith("faultline.") and any(o.startswith(f"{name}.") for o in MOVED)
+        if name in MOVED or is_package:
+            return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]
+        return None
+
+    def get_code(self, name: str) -> CodeType:
+        return compile(FORWARD.format(MOVED[name]) if name in MOVED else "", name, "exec")
+
+    def create_module(self, _: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        exec(self.get_code(module.__name__), vars(module))  # noqa: S102 - the code is FORWARD

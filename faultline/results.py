@@ -1,0 +1,44 @@
+"""The types of the results that the methods of `faultline.Cluster` return (docs/python.md)."""
+
+from faultline.chaos.commands import Checked, Judgements
+from faultline.counts.comparison import Verdict
+from faultline.counts.words import Counts
+from faultline.dashboard.commands import Served
+from faultline.experiments.commands import Questions, Report
+from faultline.faults.answers import (
+    Begun,
+    Ended,
+    Healed,
+    KeptDown,
+    Killed,
+    Partitioned,
+    PowerCut,
+    Wiped,
+)
+from faultline.faults.past_faults import Faults
+from faultline.grader.grades.printed import Grades
+from faultline.jobs.list_and_delete import Deleted, Jobs
+from faultline.jobs.revise_job import Retried
+from faultline.jobs.run_map_reduce import Output
+from faultline.jobs.run_stream import EndedStream, StreamResult, Windows
+from faultline.jobs.start_job import JobResult
+from faultline.observe.logs import Log
+from faultline.observe.runs import Runs, Timeline
+from faultline.observe.status.gathering import Status
+from faultline.replicas.checkpoint import Checkpoints
+from faultline.replicas.connect import Place
+from faultline.replicas.merge_counters import Transfer
+from faultline.replicas.read_repair import Repair
+from faultline.runs.record_history import Recorded
+from provision.commands import Findings
+from provision.report import Recap
+from provision.restart import Readiness
+from provision.shell import Ran
+
+__all__ = [
+    "Begun", "Checked", "Checkpoints", "Counts", "Deleted", "Ended", "EndedStream", "Faults",
+    "Findings", "Grades", "Healed", "JobResult", "Jobs", "Judgements", "KeptDown", "Killed", "Log",
+    "Output", "Partitioned", "Place", "PowerCut", "Questions", "Ran", "Readiness", "Recap",
+    "Recorded", "Repair", "Report", "Retried", "Runs", "Served", "Status", "StreamResult",
+    "Timeline", "Transfer", "Verdict", "Windows", "Wiped",
+]  # fmt: skip
