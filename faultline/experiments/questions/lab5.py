@@ -15,7 +15,7 @@ from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
 from provision.reporting.formats import format_size, plural
 from wc.counts import delta
-from wc.crdt.model import Dot, PNCounter
+from wc.crdt.pn_counter import Dot, PNCounter
 from wc.transfer.records import Dots, read
 
 #: No background repair: replicas are repaired by the command alone.

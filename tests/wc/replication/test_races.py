@@ -15,7 +15,7 @@ from tests.wc.support.steps import Died
 from tests.wc.support.twin import NAMES, dots
 from wc.backends.redis.replica import Replica
 from wc.core import config
-from wc.crdt.model import Dot
+from wc.crdt.pn_counter import Dot
 from wc.crdt.status import JobStatus
 from wc.driver.job_loop import JobRun
 from wc.jobs.folder import JobFolder

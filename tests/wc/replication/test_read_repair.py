@@ -18,7 +18,7 @@ from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.work_queue import WorkQueue
 from wc.counts import kernel
-from wc.crdt.model import Dot
+from wc.crdt.pn_counter import Dot
 from wc.replication.repair_jobs import repair_jobs
 
 pytestmark = pytest.mark.cluster

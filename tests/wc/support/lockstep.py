@@ -34,7 +34,7 @@ from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.crdt.dot_sets import DotSets
-from wc.crdt.model import Dot, PNCounter, apply, retract
+from wc.crdt.pn_counter import Dot, PNCounter, apply, retract
 from wc.jobs.manifests.splits import FileSplit
 from wc.replication.bases.compaction import compact
 from wc.replication.bases.delta_archive import Archive

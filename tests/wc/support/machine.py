@@ -27,7 +27,7 @@ from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, join, packed
 from wc.backends.api import Claim, Commit, Unavailable
 from wc.backends.redis import result_store
 from wc.backends.redis.work_queue import WorkQueue
-from wc.crdt.model import Dot, apply
+from wc.crdt.pn_counter import Dot, apply
 from wc.jobs.manifests.splits import FileSplit
 
 #: Dots reach into the fourth byte of a bitmap, but histories are about the first ones.

@@ -18,7 +18,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.counts import delta
 from wc.crdt.dot_sets import NO_DIGEST
-from wc.crdt.model import Dot, PNCounter
+from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.status import JobStatus
 from wc.replication.merged_view import View
 

@@ -17,7 +17,7 @@ from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, packed
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.counts import delta
-from wc.crdt.model import Conflict, Dot, PNCounter, apply, retract
+from wc.crdt.pn_counter import Conflict, Dot, PNCounter, apply, retract
 
 pytestmark = pytest.mark.cluster
 
