@@ -6,10 +6,6 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TypedDict
 
-from provision import provisioning
-from provision.destroy import destroying
-from provision.doctor import summary
-from provision.doctor.examination import PROBLEM, examine
 from provision.host.plan import Options
 from provision.inventory.model import Host, Inventory
 from provision.report import Recap, Reporter
@@ -25,6 +21,8 @@ class Findings(TypedDict):
 def provision(
     inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, check: bool, diff: bool
 ) -> Result[Recap]:
+    from provision import provisioning  # noqa: PLC0415 - each command imports only its own code
+
     names = [host.name for host in hosts]
     with Reporter(names, listener.out, by_step=not (check or diff)) as reporter:
         options = Options(check=check, diff=diff)
@@ -39,6 +37,8 @@ def destroy(
     inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, yes: bool
 ) -> Result[Recap]:
     """Remove these hosts; without any, the orphans."""
+    from provision.destroy import destroying  # noqa: PLC0415
+
     names = [host.name for host in hosts]
     if not yes:
         targets = ", ".join(names) or "its orphans"
@@ -52,7 +52,9 @@ def destroy(
 
 
 def doctor(inventory: Inventory) -> Result[Findings]:
-    findings = list(examine(inventory))
-    problems = {one.subject: one.text for one in findings if one.level == PROBLEM}
+    from provision.doctor import examination, summary  # noqa: PLC0415
+
+    findings = list(examination.examine(inventory))
+    problems = {one.subject: one.text for one in findings if one.level == examination.PROBLEM}
     answer = Findings(findings=[asdict(finding) for finding in findings])
     return Result(answer, summary.lines(findings), reasons(problems))

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from typing import TypedDict
 
-from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms
 from provision.connect.hosts import Hosts, divided
 from provision.host.programs.readiness import READY_SECONDS, Reasons, wait
 from provision.inventory.fields import nearest
@@ -33,6 +32,8 @@ def restart(
     *,
     empty: bool,
 ) -> Result[Readiness]:
+    from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms  # noqa: PLC0415
+
     names = [program.name for program in inventory.programs]
     if process and process not in names:
         raise UsageError(f"--process {process}: no program of your own: {nearest(process, names)}")

@@ -22,7 +22,7 @@ _context.set_forkserver_preload(
         *("fabric.main", "faultline.program"),
         *("faultline.jobs.revise_job", "faultline.jobs.run_map_reduce", "faultline.counts.verify"),
         *("faultline.replicas.merge_counters", "faultline.observe.show_status"),
-        *("provision.commands", "faultline.faults.table"),
+        *("provision.provisioning", "provision.destroy.destroying", "faultline.faults.table"),
         *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),
     ]
 )

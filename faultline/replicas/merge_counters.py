@@ -36,7 +36,9 @@ def merge(
     inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
 ) -> Result[Repair]:
     with JobHosts(inventory) as cluster:
-        answer = repair_replicas(cluster, _stored_name(cluster, job), sources, targets, check=False)
+        answer = repair_replicas(cluster, job, sources, targets, check=False)
+        if not answer["jobs"] and (name := _stored_name(cluster, job)) != job:
+            answer = repair_replicas(cluster, name, sources, targets, check=False)
     if job and not answer["jobs"]:
         raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
     lines = _between_lines(answer, sources, targets)

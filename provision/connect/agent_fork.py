@@ -27,7 +27,7 @@ from provision.connect.netns import enter
 MODULES = (
     *(f"provision.agent.{module}" for module in MESSAGES if module != "snapshot"),
     *("cgroups.v1", "cgroups.v2", "cgroups.signals"),
-    *("encodings.idna", "http.client", "statistics", "tempfile"),
+    *("encodings.idna", "http.client", "statistics", "tempfile", "xml.etree.ElementTree"),
 )
 
 

@@ -10,8 +10,6 @@ from typing import TypedDict
 
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.protocol import Request
-from provision.agent.records import history
-from provision.agent.records.records import Records
 
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
 #: For so many seconds after a new start, a reason says when the program ended.
@@ -53,8 +51,10 @@ class AwaitReady(Request[dict[str, NotReady]]):
             time.sleep(POLL_SECONDS * (4 if "run" in waiting.values() else 1))
         if waiting or not self.steady:
             return {name: found[name] for name in waiting}
+        from provision.agent.records import history, records  # noqa: PLC0415 - slow
+
         time.sleep(1)
-        exits = history.parse(history.read(Records(folder).folder, "exits"))
+        exits = history.parse(history.read(records.Records(folder).folder, "exits"))
         recent = (one for one in exits if one["at"] >= began)
         return {one["process"]: _not_ready("does not run", int(one["at"])) for one in recent}
 

@@ -4,9 +4,7 @@
 Programs are named as in `fab status`, with or without their group: worker-0 or workers:worker-0.
 """
 
-import socket
 from typing import Any
-from xml.etree import ElementTree
 
 from cgroups.processes import Process
 from provision.agent.programs import process_tree
@@ -56,6 +54,9 @@ def stop(folder: str, program: dict[str, Any]) -> bool:
 
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
     """Return the structs in the response. A fault, which is a struct too, raises unless ignored."""
+    import socket  # noqa: PLC0415 - many requests never ask supervisord
+    from xml.etree import ElementTree  # noqa: PLC0415
+
     values = [f"<string>{name}</string>", "<boolean>0</boolean>"] if name else []
     parameters = "".join(f"<param><value>{value}</value></param>" for value in values)
     body = (
@@ -79,5 +80,5 @@ def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[di
     return structs
 
 
-def _value(element: ElementTree.Element) -> Any:
+def _value(element: Any) -> Any:
     return int(element.text or 0) if element.tag == "int" else element.text or ""
