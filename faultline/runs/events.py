@@ -27,7 +27,7 @@ def event(host: str, kind: str, text: str, at: float, until: float | None = None
 
 
 def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
-    """Return the event of a fault, from its history. A fault still in force ends with the run."""
+    """Return the event of a fault, from its history. A fault still active ends with the run."""
     # A partition is its own target; its text names the hosts.
     target = "" if fault["target"] == fault["id"] else f"{fault['target']} "
     at, ended = fault["began"], fault["ended"]

@@ -1,1 +1,1 @@
-"""One file for each fault command, with its `Kind` and its operation. Runs on the controller."""
+"""The kinds of faults, each with its `Kind` and its operation. Runs on the controller."""

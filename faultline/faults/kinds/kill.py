@@ -41,9 +41,7 @@ def kill(
         return end(request, KILL_REDIS)
     if primary:
         if every is not None or request.host or request.random:
-            raise UsageError(
-                "--primary: allowed without --host, --random and --every, which stay with one host"
-            )
+            raise UsageError("--primary cannot be combined with --host, --random or --every")
         request = request._replace(host=_primary(request.inventory), seed=None)
     if every is not None:
         interval = duration(0.5, 86_400).option("--every", every)

@@ -3,8 +3,8 @@
 Cuts drop packets where they arrive, so that the sender gets no error, as with a broken cable.
 Rates and netem's delays apply where packets leave. NFQUEUE delays them where they arrive: packets
 that it holds on their way out would count against the sender's socket, and throttle TCP. A link
-between workers and a Redis is cut on the host of the workers, for their user only. On hosts reached
-by SSH its port is exempt, both ways. provision/agent/faults/iptables.py applies the rules.
+between workers and a Redis is cut on the host of the workers, for their user only. The SSH port
+of remote hosts is exempt, both ways. provision/agent/faults/iptables.py applies the rules.
 """
 
 from __future__ import annotations

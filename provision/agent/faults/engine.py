@@ -45,8 +45,8 @@ class Ending(TypedDict):
 class StartFault(Request[Any]):
     """Inject a fault that ends after `seconds`, and return what its `prepare` returned.
 
-    It replaces a fault of the same `kind` on the same `target`, and is injected again `every` so
-    many seconds. A fault of 0 seconds is over at once: it has no record and needs no healing.
+    It replaces a fault of the same `kind` on the same `target`. `every` repeats it at that
+    interval. A fault of 0 seconds is over at once: it has no record and needs no healing.
     """
 
     # An earlier version's timers and commands would not understand the record.

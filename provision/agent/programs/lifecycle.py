@@ -2,7 +2,7 @@
 
 A program should be running unless an active fault keeps it down: `stop`, `kill --for` or a power
 cut. When one of several such faults ends, the others still apply. `restart` and `provision` end the
-program's faults before they start it, so the records always agree with what is running.
+program's faults when they start it, so the records always agree with what is running.
 """
 
 import os
