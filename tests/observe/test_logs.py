@@ -29,7 +29,7 @@ def lines(*_, **__):
     threading.Thread(target=interrupt).start()
     os.read(os.pipe()[0], 1)
 
-with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), log_lines=lines):
+with mock.patch.multiple(logs, connect=lambda *_: nullcontext(), _lines=lines):
     logs.follow(None, None, "redis", 1, Printer())
 """
 
