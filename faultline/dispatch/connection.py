@@ -28,7 +28,8 @@ from provision.reporting.output import with_program_name
 
 #: Runs its arguments on a terminal of their own, and exits as a shell does.
 ON_TERMINAL = (
-    "import os, pty, sys; code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]));"
+    "import os, pty, signal, sys; signal.signal(signal.SIGHUP, signal.SIG_DFL);"  # nohup ignores it
+    " code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]));"
     " sys.exit(128 - code if code < 0 else code)"
 )
 

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import psutil
@@ -171,8 +172,9 @@ def test_a_command_ends_with_its_caller(cluster: TestCluster, c: Connection) -> 
     with pytest.raises(CommandTimedOut):
         c.run(line, timeout=0.5)
     poll(lambda: not runs(sleep))
-    with c:
-        c.run(" ".join(sleep), pty=True, asynchronous=True)
+    with c, ExitStack() as restore:
+        restore.callback(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
+        c.run(" ".join(sleep), pty=True, asynchronous=True)  # as if under nohup
         poll(lambda: runs(sleep))
     poll(lambda: not runs(sleep))
 
