@@ -12,7 +12,7 @@ import os
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from functools import partial
 from threading import Semaphore
 from typing import Any, NamedTuple, Required, TypedDict, cast
@@ -27,6 +27,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from provision.agent.protocol import OUTDATED
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -37,8 +38,6 @@ from wc.verify import word_table
 
 #: Seconds that replicas have to converge and to publish, and seconds between two polls.
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
-#: In the refusal of a host whose version does not know an option.
-EARLIER = "unrecognized arguments"
 
 
 class Verdict(TypedDict, total=False):
@@ -210,13 +209,11 @@ def _recount_job(
     all: each further process would keep most words once more. Raises HostError."""
     if cluster.inventory.cluster.connection in LOCAL:
         table = files.enter_context(host_file(cluster, hosts[0], "recount"))
-        try:
+        # An old host or a missing manifest needs the slow way, which also reports real errors.
+        with suppress(HostError):
             options = ["--out", table.path, "--sum", *spec.origins]
             answer = _run_recount(cluster, spec, hosts[0], options, partial(report, ""))
             return _Recount(table, answer["words"], answer["tokens"])
-        except HostError as error:
-            if EARLIER not in error.reason and not error.reason.startswith("no manifest of"):
-                raise
     counts = recount(cluster, spec, report, hosts)
     return _Recount(b"".join(word_table.lines(counts)), len(counts), counts.total())
 
@@ -267,7 +264,7 @@ def _compare_table(
     """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
     refusals = {name: e.reason for name, e in compared.items() if isinstance(e, HostError)}
-    if earlier := [host for host in hosts if EARLIER in refusals.get(host.name, "")]:
+    if earlier := [host for host in hosts if refusals.get(host.name) == OUTDATED]:
         content = table if isinstance(table, bytes) else table.get()
         expected = word_table.add(Counter(), content.splitlines())
         compared |= compare(cluster, spec, expected, limit, earlier)
