@@ -153,6 +153,7 @@ def test_a_killed_reaper_leaves_nothing_beside_the_next_start(cluster: TestClust
 def test_a_kill_lasts(cluster: TestCluster) -> None:
     running(cluster)
     api = faultline.Cluster(cluster.path)
+    api.wait_ready()  # `status` fails during the program's first second
     (shown,) = api.status()["hosts"]["h1"]["processes"]
     assert psutil.Process(shown["pid"]) in family(cluster)
     with api.kill(host="h1", for_="10m") as fault:
