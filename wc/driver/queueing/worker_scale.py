@@ -1,7 +1,7 @@
 """Requests extra workers for a stream on its host, if the inventory allows them.
 
 ``WorkerDemand`` decides on the number of workers. ``WorkerScale`` requests them from the host's
-scaler (wc/driver/scaler.py), which starts and stops them. A stream calls both about once a second:
+scaler (provision/agent/programs/scaler.py). A stream calls both about once a second:
 
     scale.request_workers(count := demand.decide(in_flight, limit, count))
 """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wc.driver.scaler import changes, parse_request
+from provision.agent.programs.scaler import changes, parse_request
 
 PROCESSES = [
     {"group": group, "name": name, "statename": state}

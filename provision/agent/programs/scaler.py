@@ -1,6 +1,6 @@
 """The scaler: starts and stops a host's extra workers at the driver's request.
 
-    python -I -m wc.driver.scaler
+    python -I -m provision.agent.programs.scaler
 
 supervisord runs the scaler as root, and passes it the requests that the driver prints
 (queueing/worker_scale.py). So the driver has no power over supervisord: it can request a number of
