@@ -47,8 +47,9 @@ def _shell(command: str, before: str) -> str:
 
 
 def main(module: str) -> None:
-    """Run the command line of `python -m faults.host.MODULE`."""
-    if name := {"reaper": "reaper", "prepare": "prepare", "view": "isolation"}.get(module):
+    """Run the command line of `python -m faults.host.MODULE`, or of `wc.driver.scaler`."""
+    if module in ("reaper", "prepare", "view", "scaler"):
+        name = "isolation" if module == "view" else module
         runpy.run_module(f"provision.agent.programs.{name}", run_name="__main__")
         return
     try:

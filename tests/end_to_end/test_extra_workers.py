@@ -133,6 +133,19 @@ def test_nobody_else_can_ask(one: TestCluster) -> None:
     assert "foreign" not in one.programs("h1")
 
 
+def test_a_fault_keeps_one_down_although_the_driver_asks_for_it(one: TestCluster) -> None:
+    first, second = sorted(EXTRA)
+    with request_workers(one, 3):
+        for fault in ("stop", "kill"):
+            poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
+            one.fab(fault, "--worker", "1", "--for", "600")
+            # When the second worker is back, the scaler has had its chance to start the first.
+            one.connector("h1").run(f"{supervisorctl(str(one.folder('h1')))} stop {second}")
+            poll(lambda: second in workers(one))
+            assert first not in workers(one)
+            assert len(one.json("start", "--worker", "1")["healed"]) == 1
+
+
 def test_a_running_cluster_gets_them_and_loses_them(one: TestCluster) -> None:
     """Given a cluster without extra workers, as one of before. If the inventory allows them, and
     then no more, while they run. Expect what has nothing to do with them to run on."""

@@ -43,3 +43,9 @@ def test_a_fault_of_shell_commands(workers: list[Worker]) -> None:
     assert worker.pid not in (0, old)
     redis = f"198.18.0.1:{cluster.inventory.redis.port}"
     assert json.loads(run(f".round_trip 30 {redis}"))[redis] is not None
+
+
+def test_the_scaler_keeps_its_earlier_name(workers: list[Worker]) -> None:
+    cluster = workers[0].cluster
+    command = f"{cluster.folder('h1')}/env/bin/python -I -m wc.driver.scaler"
+    assert cluster.connector("h1").run(command, stdin="").stdout == "READY\n"

@@ -75,7 +75,7 @@ def timers(cluster: str) -> list[int]:
         except OSError:
             continue
         if (
-            b"provision.agent" in command or b"faults.host" in command
+            b"provision.agent\0" in command or b"faults.host" in command
         ) and f"/{cluster}/".encode() in command:
             found.append(int(name))
     return found

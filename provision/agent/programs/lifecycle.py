@@ -108,11 +108,13 @@ class RestartPrograms(Request[None]):
     names: Sequence[str]
     awaited: Sequence[str] = ()
     empty: bool = False
+    stop_group: str = ""  # a supervisord group to stop as well, without starting it again
 
     def run(self, folder: str) -> None:
         if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
             raise OSError("The host is powered off. Run `fab power-on` first.")
-        stop(folder, self.names, kill=self.empty)  # without data, a node need not hand over
+        others = [p["name"] for p in supervisord.programs(folder) if p["group"] == self.stop_group]
+        stop(folder, [*others, *self.names], kill=self.empty)  # without data, nothing needs saving
         for name in self.names if self.empty else ():
             _delete_data(folder, name)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)

@@ -2,89 +2,86 @@
 
     python -I -m provision.agent.programs.scaler
 
-supervisord runs the scaler as root, and passes it the requests that the driver prints
-(queueing/worker_scale.py). So the driver has no power over supervisord: it can request a number of
-workers, and nothing else. A request lasts for REQUEST_SECONDS, so those of a dead driver end. Of
-several streams' requests, the largest counts. Imports only the standard library and supervisord.
+supervisord runs the scaler as root in the host's data folder, and passes it the requests that the
+driver prints (wc/driver/queueing/worker_scale.py). The driver can therefore ask for a number of
+workers, but has no other power over supervisord. A request expires after REQUEST_SECONDS, in case
+the driver has died. If several streams make requests, the largest one applies.
 """
-
-from __future__ import annotations
 
 import logging
 import os
 import re
 import time
 from typing import Any
-from xmlrpc.client import Fault
 
-# Type checkers take the project's templates, supervisor/, for that package.
-from supervisor import childutils  # type: ignore[attr-defined]
+from provision.agent.layout import EXTRA_WORKERS
+from provision.agent.programs import lifecycle, supervisord
+from provision.agent.records.records import Records
 
 log = logging.getLogger(__name__)
 
 REQUEST_SECONDS = 15.0
-DRIVER, EXTRA_WORKERS = "driver", "extra-workers"
 RUNNING, STOPPED = {"STARTING", "RUNNING", "BACKOFF"}, {"STOPPED", "EXITED", "FATAL"}
 
 
 def parse_request(payload: str) -> int | None:
     """Return the number of workers that the driver requests. Log anything else, and return None."""
-    sender, text = childutils.eventdata(payload)
+    line, _, text = payload.partition("\n")
+    sender = _headers(line)
     match = re.fullmatch(r"workers (\d{1,3})", text)
-    if match and sender["processname"] == sender["groupname"] == DRIVER:
+    if match and sender["processname"] == sender["groupname"] == "driver":
         return int(match[1])
     log.warning("ignored, from %s: %r", sender["processname"], text)
     return None
 
 
-def changes(processes: list[dict[str, Any]], count: int) -> list[tuple[str, str]]:
-    """Return supervisord's calls, each with its process, after which ``count`` workers run.
-
-    The numbers of extra workers follow those of the permanent ones. So ``count`` needs no check:
-    outside the range there is no process to start or to stop.
-    """
-    calls = []
-    for process in processes:
-        if process["group"] != EXTRA_WORKERS:
-            continue
-        needed = int(process["name"].removeprefix("worker-")) < count
-        if process["statename"] in (STOPPED if needed else RUNNING):
-            call = "startProcess" if needed else "stopProcess"
-            calls.append((call, f"{EXTRA_WORKERS}:{process['name']}"))
-    return calls
+def changes(programs: list[dict[str, Any]], count: int) -> tuple[list[str], list[str]]:
+    """Return the extra workers to start and to stop, so that `count` workers run in total."""
+    states = {one["name"]: one["statename"] for one in programs if one["group"] == EXTRA_WORKERS}
+    # Extra workers are numbered after the permanent ones, so any `count` is safe.
+    needed = {name for name in states if int(name.removeprefix("worker-")) < count}
+    to_start = [name for name in states if name in needed and states[name] in STOPPED]
+    to_stop = [name for name in states if name not in needed and states[name] in RUNNING]
+    return to_start, to_stop
 
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    supervisord = childutils.getRPCInterface(os.environ).supervisor
     # Lengths are in characters, and line ends are among them.
     events = open(0, encoding="utf-8", newline="\n")  # noqa: SIM115 - open until the end
     until: dict[int, float] = {}
     # Until this time, requests from before a restart of this program may still be valid.
     unknown_until = time.monotonic() + REQUEST_SECONDS
     log.info("scaler: ready")
-    childutils.listener.ready()
+    os.write(1, b"READY\n")
     while line := events.readline():
-        headers = childutils.get_headers(line)
+        headers = _headers(line)
         payload, now = events.read(int(headers["len"])), time.monotonic()
         is_request = headers["eventname"] == "PROCESS_COMMUNICATION_STDOUT"
         if is_request and (count := parse_request(payload)) is not None:
             until[count] = now + REQUEST_SECONDS
         until = {count: end for count, end in until.items() if end > now}
         if until or now > unknown_until:
-            adjust(supervisord, max(until, default=0))
-        childutils.listener.ok()
-        childutils.listener.ready()
+            adjust(os.getcwd(), max(until, default=0))
+        os.write(1, b"RESULT 2\nOKREADY\n")  # acknowledge this event, and ask for the next
 
 
-def adjust(supervisord: Any, count: int) -> None:
-    """Start or stop extra workers so that ``count`` workers run. Do not wait for them."""
+def adjust(folder: str, count: int) -> None:
+    """Start or stop extra workers without waiting. A worker that a fault keeps down stays down."""
     try:
-        for call, process in changes(supervisord.getAllProcessInfo(), count):
-            log.info("%d workers requested: %s %s", count, call, process)
-            getattr(supervisord, call)(process, False)
-    except Fault as error:  # the next event is at most 5 seconds away
-        log.warning("supervisord: %s", error.faultString)
+        to_start, to_stop = changes(supervisord.programs(folder), count)
+        if to_start or to_stop:
+            log.info("%d workers requested; missing: %s, surplus: %s", count, to_start, to_stop)
+            with Records(folder).lock():
+                lifecycle.start(folder, to_start)
+            for name in to_stop:
+                lifecycle.request_stop(folder, name)
+    except OSError as error:  # the next event is at most 5 seconds away
+        log.warning("%s", error)
+
+
+def _headers(line: str) -> dict[str, str]:
+    return dict(word.split(":", 1) for word in line.split())
 
 
 if __name__ == "__main__":

@@ -100,11 +100,11 @@ def supervised(
     for key, name in (RESTARTS | {key: key for key in sorted(restarts - RESTARTS.keys())}).items():
         if key in restarts:
             before = save_redis if key == REDIS else ":"
-            if key == WORKERS and SCALER in programs:
-                # Extra workers read the same files. The scaler starts them again if needed.
-                before = f"{supervisorctl(folder)} stop '{EXTRA_WORKERS}:*'"
             names = [one for one in programs if _group(one) == key]
             request = RestartPrograms(names=names, awaited=[] if key in own else names)
+            if key == WORKERS and SCALER in programs:
+                # Extra workers read the same files. The scaler starts them again if needed.
+                request.stop_group = EXTRA_WORKERS
             yield _control(folder, f"restart {name}", request, before, _not_pending(folder, key))
     stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
     for name in stopped:

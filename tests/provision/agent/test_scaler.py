@@ -22,21 +22,22 @@ PROCESSES = [
 
 
 @pytest.mark.parametrize(
-    ("count", "expected"),
+    ("count", "start", "stop"),
     [
-        (0, ["stopProcess worker-2", "stopProcess worker-4"]),
-        (2, ["stopProcess worker-2", "stopProcess worker-4"]),
-        (4, ["stopProcess worker-4"]),
-        (5, []),
-        (6, ["startProcess worker-5"]),
-        (999, ["startProcess worker-10", "startProcess worker-5"]),
+        (0, [], ["worker-2", "worker-4"]),
+        (2, [], ["worker-2", "worker-4"]),
+        (4, [], ["worker-4"]),
+        (5, [], []),
+        (6, ["worker-5"], []),
+        (999, ["worker-10", "worker-5"], []),
     ],
 )
-def test_only_extra_workers_are_started_and_stopped(count: int, expected: list[str]) -> None:
+def test_only_extra_workers_are_started_and_stopped(
+    count: int, start: list[str], stop: list[str]
+) -> None:
     """Given two workers that always run, and extra ones in every state. Expect one that is just
     being stopped to be left alone, and those that always run at any rate."""
-    calls = [(call, f"extra-workers:{name}") for call, name in map(str.split, expected)]
-    assert changes(PROCESSES, count) == calls
+    assert changes(PROCESSES, count) == (start, stop)
 
 
 @pytest.mark.parametrize(
