@@ -11,7 +11,7 @@ from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.report import A, FaultReport, NoEffectError, interrupted
 from faultline.faults.targets import Target, select
-from provision.agent.faults.engine import EndFaults, Ending, StartFault
+from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.agent import unless_unprovisioned
 from provision.connect.hosts import Hosts, results_or_raise
@@ -116,7 +116,7 @@ class LastingInjection(Injection[Begun]):
         """Say how to end it sooner, and return the result."""
         if self.begun:
             first, *more = self.begun
-            process = f" --process {first.name}" * (self.kind.program == ANY)
+            process = f" --process {first.program}" if self.kind.program == ANY else ""
             options = "" if more else f" {first.options}"
             self.say(f"ends by itself; sooner with: fab {self.kind.ends}{process}{options}")
             self.tell_of_work()
@@ -170,14 +170,23 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
     for host, result in by_host.items():
         for fault in result["ended"]:
             report.answer["healed"].append(fault["id"])
-            target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
-            report.say(f"{host}{target}: no longer {fault['text']}")
-        is_off = any(fault["keeps_down"] == ALL_PROGRAMS for fault in result["left"])
-        if kind.effect == "stops" and is_off and (names or result["ended"]):
-            report.fail(host, NoEffectError("The host is powered off. Run `fab power-on`."))
+            report.say(f"{_label(host, fault)}: no longer {fault['text']}")
+        meant_to_start = kind.effect == "stops" and (names or result["ended"])
+        for left in result["left"]:
+            if meant_to_start and left["keeps_down"] == ALL_PROGRAMS:
+                report.fail(host, NoEffectError("The host is powered off. Run `fab power-on`."))
+            elif names is None or left["target"] in names:
+                request.listener.warn(
+                    f"{_label(host, left)} still has another fault ({left['text']}). Run"
+                    f" `fab heal --only {left['id']}` to end it."
+                )
     if not report.answer["healed"] and not report.errors:
         report.say(f"no {kind.name} is in force there: nothing to end")
     return report.result()
+
+
+def _label(host: str, fault: ActiveFault) -> str:
+    return host if fault["target"] == fault["id"] else f"{host} {fault['target']}"
 
 
 def may_count(hosts: Hosts) -> bool:

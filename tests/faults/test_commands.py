@@ -178,6 +178,16 @@ def test_the_fault_of_an_extra_worker_is_ended_too(
     assert not records(cluster)
 
 
+@pytest.mark.parametrize(
+    "begin", ["stop --process worker-1", "kill-worker --worker 1", "kill-worker --all --host h1"]
+)
+def test_the_suggested_command_ends_the_whole_fault(workers: list[Worker], begin: str) -> None:
+    cluster = workers[0].cluster
+    said = cluster.fab(*begin.split(), *LONG).stdout
+    cluster.fab(*said.partition("sooner with: fab ")[2].splitlines()[0].split())
+    assert not records(cluster)
+
+
 def test_all_and_random(workers: list[Worker]) -> None:
     cluster = workers[0].cluster
     answer = cluster.json("pause-worker", "--all", "--for", "1")

@@ -81,6 +81,19 @@ def test_start_redis_ends_a_lasting_kill(cluster: TestCluster, kill: str) -> Non
     assert pid(cluster)
 
 
+@pytest.mark.parametrize(
+    ("begin", "end"), [("kill-redis", "kill-redis --off"), ("pause --process redis", "start-redis")]
+)
+def test_ending_the_wrong_fault_names_the_right_one(
+    cluster: TestCluster, begin: str, end: str
+) -> None:
+    poll(lambda: pid(cluster))
+    fault = cluster.json(*begin.split(), *LONG)["faults"][0]["id"]
+    said = cluster.fab(*end.split()).stderr
+    cluster.fab("heal", "--only", fault)
+    assert f"`fab heal --only {fault}`" in said
+
+
 def test_a_paused_redis_can_be_stopped(cluster: TestCluster) -> None:
     poll(lambda: pid(cluster))
     cluster.fab("pause", "--process", "redis", *LONG)
