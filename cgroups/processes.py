@@ -12,13 +12,14 @@ from typing import NamedTuple
 TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 #: The states of a process that has exited.
 GONE = "ZX"
+PF_KTHREAD = 0x200000
 
 
 class Process(NamedTuple):
     """A process at one moment.
 
-    `start` is in clock ticks since boot, and `state` is the kernel's letter. `waited_ns` is the CPU
-    time of its children that have exited. The defaults describe a process that does not exist.
+    `start` is in clock ticks since boot, and `state` is the kernel's letter. `used_ns` is its CPU
+    time, and `waited_ns` that of its exited children. The defaults describe a missing process.
     """
 
     pid: int
@@ -29,6 +30,8 @@ class Process(NamedTuple):
     threads: int = 0
     has_terminal: bool = False
     waited_ns: int = 0
+    used_ns: int = 0
+    is_kernel: bool = False
 
     @property
     def is_alive(self) -> bool:
@@ -55,7 +58,7 @@ class Process(NamedTuple):
 
 def look(pid: int) -> Process:
     """Return the current state of a process."""
-    process = _parse(pid, read(pid, "stat"))
+    process = parse_stat(pid, read(pid, "stat"))
     if process.state == "Z" and process.threads > 1:
         return process._replace(state=[process.state, *thread_states(pid)][-1])
     return process
@@ -67,12 +70,16 @@ def find(pid: int, start: int) -> Process:
     return process if process.start == start else Process(pid)
 
 
+def all_pids(proc: str = "/proc") -> list[int]:
+    return [int(name) for name in os.listdir(proc) if name.isdigit()]
+
+
 def all_processes() -> list[Process]:
     """Return all processes of this machine, oldest first."""
-    seen: dict[str, Process] = {}
+    seen: dict[int, Process] = {}
     # List again until nothing is new, because a process may fork and exit before we look at it.
-    while new := set(filter(str.isdigit, os.listdir("/proc"))) - seen.keys():
-        seen |= {name: look(int(name)) for name in sorted(new, key=int)}
+    while new := set(all_pids()) - seen.keys():
+        seen |= {pid: look(pid) for pid in sorted(new)}
     return sorted(seen.values(), key=lambda process: (process.start, process.pid))
 
 
@@ -82,7 +89,7 @@ def children(pid: int) -> list[Process]:
 
 
 def thread_states(pid: int) -> list[str]:
-    return [_parse(pid, read(pid, f"task/{thread}/stat")).state for thread in _threads(pid)]
+    return [parse_stat(pid, read(pid, f"task/{thread}/stat")).state for thread in _threads(pid)]
 
 
 def command_line(pid: int) -> list[str]:
@@ -116,7 +123,7 @@ def _threads(pid: int) -> list[str]:
     return []
 
 
-def _parse(pid: int, stat: bytes) -> Process:
+def parse_stat(pid: int, stat: bytes) -> Process:
     # The second field is the program's name in parentheses, and may contain anything.
     head, _, tail = stat.decode(errors="replace").rpartition(")")
     if not (fields := tail.split()):
@@ -130,4 +137,6 @@ def _parse(pid: int, stat: bytes) -> Process:
         threads=int(fields[17]),
         has_terminal=fields[4] != "0",
         waited_ns=(int(fields[13]) + int(fields[14])) * TICK_NS,
+        used_ns=(int(fields[11]) + int(fields[12])) * TICK_NS,
+        is_kernel=bool(int(fields[6]) & PF_KTHREAD),
     )

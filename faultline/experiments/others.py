@@ -22,26 +22,14 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
+from cgroups.processes import TICK_NS, Process, all_pids, parse_stat
+
 #: The limit on file locks, for which Python has no name.
 RLIMIT_LOCKS = 10
-#: The flag of the kernel's threads. They count as ours: they write our files and carry our packets.
-PF_KTHREAD = 0x200000
 #: Shorter times are lost in the rounding of Linux' accounts, seconds.
 LEAST_SECONDS = 0.1
 
-
-class _Process(NamedTuple):
-    """``used``: its processor time; ``reaped``: that of its ended children. Both in ticks."""
-
-    parent: int
-    began: int
-    used: int
-    reaped: int
-    is_kernel: bool
-    is_marked: bool
-
-
-Processes = Mapping[int, _Process]
+Processes = Mapping[int, Process]
 
 
 class _Reading(NamedTuple):
@@ -53,6 +41,7 @@ class _Reading(NamedTuple):
     idle: int
     stolen: int
     processes: Processes
+    marked: set[int]
     sees_all: bool
 
 
@@ -110,9 +99,9 @@ class Meter:
 
 def _taken(before: _Reading, after: _Reading) -> float:
     """Return the processor time that others took between two readings, seconds."""
-    tick = 1 / os.sysconf("SC_CLK_TCK")
+    tick = TICK_NS / 1e9
     used = _used(before.processes, after.processes)
-    ours = _ours(after.processes)
+    ours = _ours(after.processes, after.marked)
     # Our orphans leave their time to the process that adopts them, mostly init.
     itself = int((mark_this_process()[1] / "self").readlink().name)
     adopters = {1, *(after.processes[pid].parent for pid in ours - {itself})} - ours
@@ -138,18 +127,12 @@ def _taken(before: _Reading, after: _Reading) -> float:
 
 def _read() -> _Reading:
     mark, proc = mark_this_process()
-    processes = {}
-    for name in filter(str.isdecimal, os.listdir(proc)):
-        with suppress(OSError, IndexError):  # it has ended, or is hidden
-            fields = (proc / name / "stat").read_bytes().rpartition(b")")[2].split()
-            parent, flags, user, system, *reaped, began = (
-                int(fields[n]) for n in (1, 6, 11, 12, 13, 14, 19)
-            )
-            limits = (proc / name / "limits").read_bytes()
-            is_marked = bool(re.search(rb"file locks +%d " % mark, limits))
-            processes[int(name)] = _Process(
-                parent, began, user + system, sum(reaped), bool(flags & PF_KTHREAD), is_marked
-            )
+    processes, marked = {}, set()
+    for pid in all_pids(str(proc)):
+        with suppress(OSError):  # it has ended, or is hidden
+            if re.search(rb"file locks +%d " % mark, (proc / f"{pid}/limits").read_bytes()):
+                marked.add(pid)
+            processes[pid] = parse_stat(pid, (proc / f"{pid}/stat").read_bytes())
     rows = map(str.split, (proc / "stat").read_text().splitlines()[1:])
     times = {int(name[3:]): list(map(int, row)) for name, *row in rows if name.startswith("cpu")}
     allowed = os.sched_getaffinity(0)
@@ -161,14 +144,15 @@ def _read() -> _Reading:
         idle=sum(core[3] + core[4] for core in cores),  # with or without waiting for a disk
         stolen=sum(core[7] for core in cores),
         processes=processes,
+        marked=marked,
         sees_all=len(cores) == len(times) and any(one.is_kernel for one in processes.values()),
     )
 
 
-def _ours(processes: Processes) -> set[int]:
-    """Return the kernel's threads, the marked processes, and their descendants, from which
-    `runuser` takes the mark."""
-    roots = {pid for pid, one in processes.items() if one.is_kernel or one.is_marked}
+def _ours(processes: Processes, marked: set[int]) -> set[int]:
+    """Return the marked processes and their descendants, from which `runuser` takes the mark.
+    Kernel threads count as ours too, because they write our files and carry our packets."""
+    roots = marked | {pid for pid, one in processes.items() if one.is_kernel}
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
 
 
@@ -181,14 +165,13 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
 
 def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
     """Return the ticks between two readings of each process, and those of its ended children."""
-    lasting = {pid for pid in before if pid in after and before[pid].began == after[pid].began}
-    earlier = {pid: before[pid].reaped for pid in lasting}
+    lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
+    earlier = {pid: before[pid].waited_ns for pid in lasting}
     for pid in before.keys() - lasting:  # its parent also gets its time before the first reading
         if heir := next((one for one in _lineage(pid, before) if one in lasting), None):
-            earlier[heir] += before[pid].used + before[pid].reaped
-    return {
-        pid: (now.used - before[pid].used, max(0, now.reaped - earlier[pid]))
-        if pid in lasting
-        else (now.used, now.reaped)
-        for pid, now in after.items()
-    }
+            earlier[heir] += before[pid].used_ns + before[pid].waited_ns
+    ticks = {}
+    for pid, now in after.items():
+        own = now.used_ns - (before[pid].used_ns if pid in lasting else 0)
+        ticks[pid] = own // TICK_NS, max(0, now.waited_ns - earlier.get(pid, 0)) // TICK_NS
+    return ticks

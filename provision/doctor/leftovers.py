@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from cgroups.processes import all_pids
 from provision.connect.factory import abilities
 from provision.host import namespaces
 from provision.host.layout import user_comment
@@ -116,10 +117,10 @@ def _folders(path: Path) -> list[Path]:
 def _processes() -> list[tuple[int, int, str]]:
     """Return the id, the user's id and the working directory of each process."""
     found = []
-    for pid in filter(str.isdigit, os.listdir("/proc")):
+    for pid in all_pids():
         with suppress(OSError):  # it ended
             user, directory = os.stat(f"/proc/{pid}").st_uid, ""
             with suppress(PermissionError):  # it belongs to somebody else
                 directory = os.readlink(f"/proc/{pid}/cwd")
-            found.append((int(pid), user, directory))
+            found.append((pid, user, directory))
     return found

@@ -16,6 +16,7 @@ import time
 from collections.abc import Iterable
 from typing import Any
 
+from cgroups import processes
 from provision.connect.contract import ConnectorError
 from provision.connect.netns import NAMESPACES
 from provision.inventory.checks import switch_address
@@ -123,9 +124,7 @@ def pids(names: Iterable[str]) -> list[int]:
         with contextlib.suppress(FileNotFoundError):
             status = os.stat(NAMESPACES / name)
             inodes.add((status.st_dev, status.st_ino))
-    return [
-        pid for pid in map(int, filter(str.isdigit, os.listdir("/proc"))) if _network(pid) in inodes
-    ]
+    return [pid for pid in processes.all_pids() if _network(pid) in inodes]
 
 
 def kill_processes(names: Iterable[str]) -> None:
