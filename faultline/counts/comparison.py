@@ -27,7 +27,6 @@ from faultline.jobs.state.job_names import JobError
 from faultline.jobs.state.job_state import ask, job_state
 from faultline.wc_client.host_file import HostFile, host_file
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
-from provision.agent.protocol import OUTDATED
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
@@ -263,8 +262,8 @@ def _compare_table(
 ) -> dict[str, Answer | HostError]:
     """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
-    refusals = {name: e.reason for name, e in compared.items() if isinstance(e, HostError)}
-    if earlier := [host for host in hosts if refusals.get(host.name) == OUTDATED]:
+    outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
+    if earlier := [host for host in hosts if host.name in outdated]:
         content = table if isinstance(table, bytes) else table.get()
         expected = word_table.add(Counter(), content.splitlines())
         compared |= compare(cluster, spec, expected, limit, earlier)

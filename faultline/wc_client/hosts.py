@@ -15,7 +15,7 @@ from faultline.wc_client import local_command
 from faultline.wc_client.local_command import NoServer
 from provision.agent.protocol import OUTDATED
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
-from provision.connect.contract import CommandFailed, ConnectorError, run_as
+from provision.connect.contract import CommandFailed, ConnectorError, ShellResult, run_as
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.host.layout import FORMAT
 from provision.inventory.model import Host, Inventory
@@ -38,7 +38,8 @@ UNKNOWN_COMMAND = 2
 class HostError(ConnectorError):
     """A host is unreachable or refused a command; the message names the host and the reason."""
 
-    def __init__(self, host: str, reason: object) -> None:
+    def __init__(self, host: str, reason: object, exit_code: int | None = None) -> None:
+        self.is_outdated = exit_code == UNKNOWN_COMMAND
         self.host, self.reason = host, str(reason).removeprefix(f"{host}: ")
         super().__init__(f"{host}: {self.reason}")
 
@@ -75,7 +76,7 @@ class JobHosts(Hosts):
         except ConnectorError as error:
             raise HostError(host.name, error) from error
         if result.exit_code != 0:
-            raise HostError(host.name, failure_reason(result.stderr, result.exit_code))
+            raise _failure(host, result)
         return json.loads(result.stdout.splitlines()[-1])
 
     def stream(self, host: Host, *words: str) -> Iterator[Answer]:
@@ -93,9 +94,7 @@ class JobHosts(Hosts):
                 if line.startswith("{"):
                     yield json.loads(line)
         except CommandFailed as error:
-            # The last line of the program is the reason; leave out its command line.
-            reason = failure_reason(error.result.stderr, error.result.exit_code)
-            raise HostError(host.name, reason) from error
+            raise _failure(host, error.result) from error
         except ConnectorError as error:
             raise HostError(host.name, error) from error
 
@@ -149,13 +148,10 @@ class JobHosts(Hosts):
         return f"FAULTLINE_FORMAT={FORMAT} {run_as(user)}{line} || {{ {failed}; }}"
 
 
-def failure_reason(stderr: str, exit_code: int) -> str:
-    """Return why a program on a host failed, with the remedy if one is known."""
-    if exit_code == NO_PYTHON:
-        return NOT_PROVISIONED
-    if exit_code == UNKNOWN_COMMAND:
-        return OUTDATED
-    text = stderr.strip()
+def _failure(host: Host, result: ShellResult) -> HostError:
+    """Return the error of a program that failed on a host, with the remedy if one is known."""
+    text = result.stderr.strip() or f"exit code {result.exit_code} without a message"
     if text.startswith("Traceback"):  # only its last line is of use to people
-        return text.splitlines()[-1]
-    return text or f"exit code {exit_code} without a message"
+        text = text.splitlines()[-1]
+    known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}
+    return HostError(host.name, known.get(result.exit_code, text), result.exit_code)
