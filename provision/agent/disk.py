@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Literal
 
 from provision.agent import commands
-from provision.agent.files import sync
+from provision.agent.files import opened, sync
 from provision.agent.layout import ON_DISK
 from provision.agent.protocol import Request
 
@@ -192,12 +192,3 @@ class Disk:
             file = (device / "loop/backing_file").read_text().removesuffix("\n")
             return file.removesuffix(" (deleted)") == str(self.image)
         return False
-
-
-@contextmanager
-def opened(path: Path) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)

@@ -1,15 +1,24 @@
 """Write files so that they survive a power cut."""
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 
-def sync(path: Path) -> None:
+@contextmanager
+def opened(path: Path) -> Iterator[int]:
+    """Yield a read-only descriptor. Unlike `open`, this also works for a folder."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        yield descriptor
     finally:
         os.close(descriptor)
+
+
+def sync(path: Path) -> None:
+    with opened(path) as descriptor:
+        os.fsync(descriptor)
 
 
 def replace(path: Path, text: str, *, durably: bool = True) -> None:

@@ -17,8 +17,9 @@ from typing import TypedDict
 
 from cgroups import processes
 from cgroups.processes import Process
-from provision.agent.disk import Disk, opened, run
+from provision.agent.disk import Disk, run
 from provision.agent.faults.fault import Fault
+from provision.agent.files import opened
 from provision.agent.layout import EXTRA_WORKERS
 from provision.agent.programs import lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree

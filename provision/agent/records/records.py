@@ -103,8 +103,7 @@ class Records:
     def lock(self) -> Iterator[None]:
         """Allow one change at a time on this host. After LOCK_SECONDS go on without the lock."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        descriptor = os.open(self.folder, os.O_RDONLY)
-        try:
+        with files.opened(self.folder) as descriptor:
             deadline = time.monotonic() + LOCK_SECONDS
             while time.monotonic() < deadline:
                 try:
@@ -113,8 +112,6 @@ class Records:
                 except BlockingIOError:
                     time.sleep(POLL_SECONDS)
             yield
-        finally:
-            os.close(descriptor)
 
     def _read(self, path: Path) -> Record | None:
         try:
