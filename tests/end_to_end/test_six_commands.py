@@ -120,6 +120,11 @@ def test_the_six_commands(lab: TestCluster) -> None:
     assert sum(worker["splits"] for worker in summary["workers"]) >= summary["splits"]
     assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
     assert summary["workers"][0]["faults"] == ["limited to 50 % of one core"]
+    # If a replica loses the finished sample; expect start-job to start a new one all the same
+    lab.fab("wipe-redis", "--host", "h1", "--yes")
+    assert lab.json("start-job", "--no-wait")["job"] == "sample-2"
+    for name in ("sample-1", "sample-2"):
+        lab.fab("cancel-job", "--job", name)
 
 
 def test_who_waits_for_manual_repair_names_it(lab: TestCluster, bible: Corpus) -> None:

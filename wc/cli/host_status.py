@@ -142,5 +142,6 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
         | left_out.as_dead(folder.path, config.host)
         | (outcome or {}).get("mixed", {}),
         "outcome": outcome,
+        "has_ever_ended": folder.has_ever_ended(),
         "troubles": {} if outcome else troubles | folder.disk_trouble(config.host),
     }

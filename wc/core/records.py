@@ -48,6 +48,7 @@ class JobFacts(TypedDict):
     published: bool
     dead: dict[str, dict[str, Any]]
     outcome: NotRequired[dict[str, Any] | None]
+    has_ever_ended: NotRequired[bool]
     manual_repair: NotRequired[bool]
     shared: NotRequired[bool]
     stream: NotRequired[StreamFacts | None]

@@ -91,6 +91,10 @@ class JobFolder:
         same = outcome["revision"] == manifest_file.revision(self.manifest_path)
         return outcome if same else None
 
+    def has_ever_ended(self) -> bool:
+        """Return True if the job has ended here, even if the driver has since resumed it."""
+        return (self.path / "outcome.json").exists() or self._earlier.exists()
+
     def ended_mtime_ns(self) -> int:
         """Return the manifest's mtime (ns) if there is an outcome, else 0. Cheap: reads no file."""
         try:

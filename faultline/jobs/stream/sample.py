@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.state import finding, job_names
-from faultline.jobs.state.job_state import ask, job_state
+from faultline.jobs.state.job_state import ask, facts_of, job_state
 from faultline.jobs.stream import starting
 from faultline.jobs.stream.options import DEFAULT_BYTES
 from faultline.wc_client.hosts import JobHosts
@@ -26,8 +26,11 @@ def running(cluster: JobHosts) -> str:
     """Return the name of the latest sample if it has not ended, else "". Raises HostError."""
     for name in reversed([name for name in job_names.ask(cluster).jobs if NAME.fullmatch(name)]):
         if "/.sample/" in finding.require(cluster, name).input:  # else a user chose the name
-            state = job_state(name, ask(cluster, name))
-            return "" if state and state.ended else name
+            state = job_state(name, answers := ask(cluster, name))
+            # A finished sample looks unfinished while a replica that lost it is being repaired.
+            jobs = [job for host, job in facts_of(name, answers).items() if host in job["origins"]]
+            had_ended = jobs and all(job.get("has_ever_ended") for job in jobs)
+            return "" if had_ended or (state and state.ended) else name
     return ""
 
 
