@@ -62,7 +62,7 @@ def main() -> None:
             until[count] = now + REQUEST_SECONDS
         until = {count: end for count, end in until.items() if end > now}
         if until or now > unknown_until:
-            adjust(os.getcwd(), max(until, default=0))
+            adjust(os.curdir, max(until, default=0))
         os.write(1, b"RESULT 2\nOKREADY\n")  # acknowledge this event, and ask for the next
 
 
