@@ -11,6 +11,7 @@ import secrets
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from cgroups.detect import hierarchy
@@ -59,14 +60,18 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
     """Yield all findings about this machine, and about the hosts if these are other machines."""
     yield from _python(sys.version_info[:3])
     yield from _compiled_kernel()
+    sees_faults = not abilities(inventory).has_namespace or os.geteuid() == 0
+    faults: Iterable[Finding] = _faults(inventory) if sees_faults else ()
     if abilities(inventory).is_local:
-        yield from _this_machine(inventory)
+        with ThreadPoolExecutor(1) as pool:  # ask the agents while the other checks run
+            listing = pool.submit(list[Finding], faults)
+            yield from _this_machine(inventory)
+        faults = listing.result()
     else:
         yield from _on_hosts(inventory, _host)
     if is_linux():
         yield from _leftovers(inventory)
-    if not abilities(inventory).has_namespace or os.geteuid() == 0:
-        yield from _faults(inventory)
+    yield from faults
 
 
 def _this_machine(inventory: Inventory) -> Iterator[Finding]:
@@ -101,13 +106,11 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     findings += _disk(run(_space(host.data))[1], host.data)
     findings += _try((CGROUPS, *PARTITIONS), run)
     others = f"find {host.data} -mindepth 2 -maxdepth 2 -type d ! -name env"
-    for folder in run(f"{others} ! -path '{inventory.cluster_folder(host)}/*' 2>/dev/null")[
-        1
-    ].split():
+    _, folders = run(f"{others} ! -path '{inventory.cluster_folder(host)}/*' 2>/dev/null")
+    fix = "nothing, if that is in use; else destroy it"
+    for folder in folders.split():
         text = f"data folder {folder} of another cluster"
-        findings.append(
-            Finding(WARNING, "leftover", text, "nothing, if that is in use; else destroy it")
-        )
+        findings.append(Finding(WARNING, "leftover", text, fix))
     return findings
 
 
