@@ -33,7 +33,7 @@ def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
         wanted += sorted(missing)
     content = runnable({path.name: path.read_bytes() for path in wheels})
     key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
-    return Bundle(f"{PREFIX}{key}", content, frozenset())
+    return Bundle(f"{PREFIX}{key}", content)
 
 
 def _wheels(requirements: list[str], platform: Platform) -> list[Path]:

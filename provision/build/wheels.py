@@ -61,11 +61,10 @@ class Platform:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A bundle's name and content, and the files of the project's wheel in it."""
+    """A bundle's name and content."""
 
     name: str
     content: bytes
-    modules: frozenset[str]
 
 
 def bundle(platform: Platform) -> Bundle:
@@ -82,8 +81,7 @@ def bundle(platform: Platform) -> Bundle:
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
     name, content = project_wheel(project, compiled)
     wheels[name] = content
-    modules = frozenset(zipfile.ZipFile(io.BytesIO(content)).namelist())
-    return Bundle(key.hexdigest()[:16], runnable(wheels), modules)
+    return Bundle(key.hexdigest()[:16], runnable(wheels))
 
 
 def runnable(wheels: dict[str, bytes]) -> bytes:

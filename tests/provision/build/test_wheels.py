@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import platform
 import re
 import sys
@@ -24,20 +25,26 @@ def this_machine() -> Platform:
     return Platform(tuple(sys.version_info[:3]), platform.machine())
 
 
+def project_files(content: bytes) -> set[str]:
+    with zipfile.ZipFile(io.BytesIO(content)) as archive:
+        (wheel,) = (name for name in archive.namelist() if name.startswith("wheels/faultline-"))
+        return set(zipfile.ZipFile(archive.open(wheel)).namelist())
+
+
 def test_equal_sources_equal_name() -> None:
     first, second = bundle(this_machine()), bundle(this_machine())
     assert (first.name, first.content) == (second.name, second.content)
-    assert {"wc/worker/daemon.py", "wc/backends/lua/merge.lua"} <= first.modules
+    assert {"wc/worker/daemon.py", "wc/backends/lua/merge.lua"} <= project_files(first.content)
     if not extension.extension(platform.machine()):
         skip("needs a C compiler, and Python's headers")
-    assert "wc/counts/_kernel.abi3.so" in first.modules
+    assert "wc/counts/_kernel.abi3.so" in project_files(first.content)
 
 
 def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(extension.CannotBuild, match="no C compiler"):
         extension.build()
-    assert "wc/counts/_kernel.abi3.so" not in bundle(this_machine()).modules
+    assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
 
 
 def test_another_machine_gets_no_extension_of_ours() -> None:
