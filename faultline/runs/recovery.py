@@ -19,6 +19,7 @@ BEFORE, QUIET, LIMIT = 10, 3, 3.0
 #: Kinds of events that are consequences, not faults.
 CONSEQUENCES = {
     *("checkpoint", "takeover", "backpressure", "driver-away"),
+    *("repair", "read-repair", "adoption"),
     *("worker-gone", "worker-back", "redis-away", "redis-back", "alike"),
 }
 
@@ -41,12 +42,9 @@ def recoveries(
     for fault, following in zip(faults, [*faults[1:], None], strict=False):
         at, until = fault["at"], fault["until"]
         before = [latency for end, latency in latencies if end <= at][-BEFORE:]
-        after = [
-            (end, latency)
-            for end, latency in latencies
-            if end > at and (following is None or end <= following["at"])
-        ]
-        if not any(before) or not after:
+        later = [(end, latency) for end, latency in latencies if end > at]
+        after = [row for row in later if following is None or row[0] <= following["at"]]
+        if not any(before) or not later:
             continue
         usual = median(before)
         slow = [latency > LIMIT * usual for _, latency in after]
@@ -57,7 +55,8 @@ def recoveries(
                 judged = index + QUIET
                 break
         # A later peak is not the fault's: the stream had recovered.
-        peak = max(latency for _, latency in after[:judged])
+        rows = after[:judged] or later[:1]  # the next fault may start within the same second
+        peak = max(latency for _, latency in rows)
         result.append({**fault, "before_ms": usual, "peak_ms": peak, "seconds": seconds})
     return result
 

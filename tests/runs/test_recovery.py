@@ -71,3 +71,16 @@ def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> Non
 def test_what_came_before_the_stream() -> None:
     rows = table(None, 10, 10)
     assert recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 0.5)], 0.0) == []
+
+
+def test_a_fault_is_listed_if_another_follows_within_the_same_second() -> None:
+    events = [event("h2", "kill-worker", "killed", 2.1), event("h1", "partition", "cut", 2.8, 4.0)]
+    killed, _ = recoveries(table(10, 10, 20, 500, 10, 10, 10), events, 0.0)
+    assert (killed["text"], killed["peak_ms"], killed["seconds"]) == ("h2 killed", 20, None)
+
+
+def test_repairs_are_not_faults() -> None:
+    repairs = [event("h1", kind, "copied", 4.5) for kind in ("repair", "read-repair", "adoption")]
+    events = [event("h1", "partition", "cut", 2.0, 4.0), *repairs]
+    (cut,) = recoveries(table(10, 10, 500, 500, 500, 10, 10, 10), events, 0.0)
+    assert cut["seconds"] == 1.0
