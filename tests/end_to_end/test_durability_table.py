@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from redis import RedisError
 
 from tests.disks import give_disks
 from tests.end_to_end.support import admin
-from tests.netns import TestCluster, netns_cluster
+from tests.netns import TestCluster, netns_cluster, poll
 
 pytestmark = pytest.mark.cluster
 #: Redis' child process waits so long at each key, so it is still saving when the power is cut.
@@ -23,6 +24,14 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
     with netns_cluster(tmp_path_factory.mktemp("table"), hosts=1, workers={"per_host": 1}) as one:
         give_disks(one, "128MiB")
         yield one
+
+
+def redis_answers(cluster: TestCluster) -> bool:
+    """A Redis whose process is running may not have opened its port or loaded its data yet."""
+    try:
+        return bool(admin(cluster, "h1").ping())
+    except RedisError:
+        return False
 
 
 @pytest.mark.parametrize(
@@ -49,4 +58,5 @@ def test_a_row(alone: TestCluster, table: dict[str, object], kept: set[bytes]) -
         redis.sadd(key, "last")
         alone.fab(fault)
         alone.fab("wait-ready")
+        poll(lambda: redis_answers(alone))
         assert admin(alone, "h1").smembers(key) == kept, fault
