@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -164,12 +165,13 @@ def test_a_kill_lasts(cluster: TestCluster) -> None:
     running(cluster)
     # If a second one replaces the first. Expect its deadline to start the program
     api.kill(for_="10m")
+    asked = time.time()  # the deadline counts from before the injection, which may be slow
     api.kill(for_=1)
     running(cluster)
     poll(lambda: api.faults()["faults"][-1]["ended"])
     last = api.faults()["faults"][-1]
     assert last["fault"] == "kill"
-    assert last["ended"] - last["began"] > 0.9
+    assert last["ended"] - asked > 0.9
     with pytest.raises(faultline.Error, match="keep it down by for_"), api.kill():
         pass
 
