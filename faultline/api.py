@@ -18,7 +18,7 @@ from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import abilities
 from provision.connect.netns import NAMESPACES
 from provision.inventory.model import Inventory
-from provision.inventory.units import Listed, count, duration, number
+from provision.inventory.units import ListOption, count, duration, number
 from provision.named_inventory import named_hosts
 from provision.reporting import output
 from provision.reporting.exit_codes import CommandError
@@ -60,7 +60,7 @@ class Cluster(CoreCluster, StudyCommands):
         self,
         function: Callable[[ClientHistory, Host], object],
         *,
-        hosts: Listed = None,
+        hosts: ListOption = None,
         per_host: int = 1,
         rate: float = 50,
         no_answer: NoAnswer = (),

@@ -11,11 +11,11 @@ from provision.build.cache import DATA
 from provision.connect.factory import abilities
 from provision.connect.placement import placed
 from provision.inventory.model import Host, Inventory, load
-from provision.inventory.units import Listed, Typed, listed
+from provision.inventory.units import ListOption, TextOption, listed
 from provision.reporting.exit_codes import UsageError
 
 
-def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:
+def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory:
     """Load the inventory at `path`, or the default one.
 
     The default is FAULTLINE_INVENTORY, else inventory.toml in the current folder, else the one
@@ -36,7 +36,7 @@ def open_inventory(path: Typed, *, reaches_hosts: bool = True) -> Inventory:
 
 
 def named_hosts(
-    inventory: Inventory, option: str, given: Listed, allowed: Sequence[Host] | None = None
+    inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
 ) -> list[Host]:
     """Return the hosts that an option names, in the inventory's order; without it, all that are
     allowed. Raises UsageError."""
@@ -56,7 +56,7 @@ def named_hosts(
 
 
 def named_host(
-    inventory: Inventory, option: str, given: Listed, allowed: Sequence[Host] | None = None
+    inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
 ) -> Host:
     """Return the one host that an option names; without it, the first. Raises UsageError."""
     first, *more = named_hosts(inventory, option, given, allowed)

@@ -21,7 +21,7 @@ from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.folder import HISTORY, Run, RunError, RunFolders
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
-from provision.inventory.units import Typed, one_of
+from provision.inventory.units import TextOption, one_of
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener, Result
 from provision.user_files.text_file import read_text
@@ -43,14 +43,14 @@ def chaos(
     *,
     seconds: float,
     first: int,
-    workload: Typed,
+    workload: TextOption,
     faults: list[str],
     interval: float,
     intensity: int,
     times: int,
-    schedule: Typed,
-    replay: Typed,
-    inputs: Typed,
+    schedule: TextOption,
+    replay: TextOption,
+    inputs: TextOption,
     no_shrink: bool,
 ) -> Result[Judgements]:
     """Play ``times`` scenarios, which are drawn by the seeds from ``first`` on, or are written."""
@@ -96,7 +96,7 @@ def chaos(
     return replace(result, text=())  # people have read it after each run
 
 
-def check(inventory: Inventory, name: Typed) -> Result[Checked]:
+def check(inventory: Inventory, name: TextOption) -> Result[Checked]:
     run_folders = RunFolders(inventory.runs.folder)
     run = run_folders.find(name) if name else _latest(run_folders)
     recorded = _file(run_folders, run.name, HISTORY)
@@ -117,7 +117,7 @@ def _latest(run_folders: RunFolders) -> Run:
 
 
 def _written(
-    run_folders: RunFolders, schedule: Typed, replay: Typed, workloads: Sequence[str]
+    run_folders: RunFolders, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
 ) -> Scenario:
     """Load a scenario: a file, a built-in one, or an earlier run's. Raises UsageError, RunError."""
     if replay:

@@ -11,13 +11,13 @@ from faultline.faults.kind import LINKS
 from faultline.faults.options import FaultCall
 from faultline.faults.table import ended_by
 from faultline.tasks.command import Error
-from provision.inventory.units import Typed
+from provision.inventory.units import TextOption
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 
 
-def rehearse(inventory_path: Typed, scenario: Scenario, name: str) -> None:
+def rehearse(inventory_path: TextOption, scenario: Scenario, name: str) -> None:
     """Try each step of the scenario called ``name``. Raises UsageError, which names the step."""
     cluster = CoreCluster(inventory_path)
     for number, step in enumerate(scenario.steps, 1):

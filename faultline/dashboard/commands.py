@@ -17,7 +17,7 @@ from urllib.parse import quote
 from provision import own_namespaces
 from provision.build.extras import install_command
 from provision.connect.factory import abilities
-from provision.inventory.units import Typed
+from provision.inventory.units import TextOption
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.result import Listener, Result
@@ -32,7 +32,12 @@ class Served(TypedDict):
 
 
 def dashboard(
-    inventory_path: Typed, number: int, token_file: Typed, listener: Listener, *, open_page: bool
+    inventory_path: TextOption,
+    number: int,
+    token_file: TextOption,
+    listener: Listener,
+    *,
+    open_page: bool,
 ) -> Result[Served]:
     """Serve the page at a port until Ctrl-C."""
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)

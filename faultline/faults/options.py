@@ -6,7 +6,7 @@ import os
 from typing import NamedTuple
 
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Listed, count, duration
+from provision.inventory.units import ListOption, QuantityOption, count, duration
 from provision.reporting.result import Listener
 
 
@@ -15,13 +15,13 @@ class FaultCall(NamedTuple):
 
     inventory: Inventory
     listener: Listener
-    host: Listed = None
+    host: ListOption = None
     process: str | None = None
-    worker: Given = None
+    worker: QuantityOption = None
     all: bool = False
     random: bool = False
-    seed: Given = None
-    for_: Given = None
+    seed: QuantityOption = None
+    for_: QuantityOption = None
     dry_run: bool = False
 
     @property
@@ -30,6 +30,6 @@ class FaultCall(NamedTuple):
         return duration(0.1, 86_400).optional("--for", self.for_, 60.0)
 
 
-def seed_of(given: Given) -> int:
+def seed_of(given: QuantityOption) -> int:
     """Return the seed of `--seed`, or a random one. Raises UsageError."""
     return count(0, 2**32 - 1).optional("--seed", given, int.from_bytes(os.urandom(4)))

@@ -17,7 +17,7 @@ from faultline.grader.sandbox.task import DEFAULT_FAULTS, FAULTS, LABS
 from provision import system_programs
 from provision.build.extras import install_command
 from provision.connect import placement
-from provision.inventory.units import Given, Listed, Typed, listed, one_of
+from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 from provision.own_namespaces import is_only_user
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.output import sudo_command
@@ -33,7 +33,7 @@ def grade(
     settings: Settings,
     listener: Listener,
     *,
-    points: Typed,
+    points: TextOption,
     jobs: int | None,
     as_csv: bool,
 ) -> Result[Grades]:
@@ -56,7 +56,7 @@ def grade(
     return replace(result, text=() if as_csv else chain(result.text, [where]))
 
 
-def faults_to_test(lab: Given, faults: Listed) -> tuple[str, ...]:
+def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
     """Return the faults to test. Raises UsageError."""
     if lab is not None and faults:
         raise UsageError("--lab chooses the faults: leave out --faults")

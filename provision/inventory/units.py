@@ -16,11 +16,11 @@ from typing import Generic, TypeVar
 from provision.reporting.exit_codes import UsageError
 
 #: An option as typed in; None if it was left out.
-Typed = str | None
+TextOption = str | None
 #: A quantity as typed in, or as a program has it; None if it was left out.
-Given = str | float | timedelta | None
+QuantityOption = str | float | timedelta | None
 #: Items in one text or in a list; None if they were left out.
-Listed = str | float | PathLike[str] | Iterable[object] | None
+ListOption = str | float | PathLike[str] | Iterable[object] | None
 
 T_co = TypeVar("T_co", covariant=True)
 W = TypeVar("W")
@@ -41,14 +41,14 @@ class Quantity(Generic[T_co]):
     parse: Callable[[str], T_co]
     allowed: str
 
-    def option(self, name: str, given: Given) -> T_co:
+    def option(self, name: str, given: QuantityOption) -> T_co:
         """Return the value of an option. Raises UsageError."""
         try:
             return self.parse(str(given))
         except ValueError:
-            raise UsageError(f"{name} {str(given)!r}: allowed is {self.allowed}") from None
+            raise UsageError(f"{name} must be {self.allowed}, got {str(given)!r}.") from None
 
-    def optional(self, name: str, given: Given, default: W) -> T_co | W:
+    def optional(self, name: str, given: QuantityOption, default: W) -> T_co | W:
         """Return the value of an option, or ``default`` if it was left out. Raises UsageError."""
         return default if given is None else self.option(name, given)
 
@@ -59,7 +59,7 @@ class Quantity(Generic[T_co]):
         )
 
 
-def listed(given: Listed, separator: str | None = ",") -> list[str]:
+def listed(given: ListOption, separator: str | None = ",") -> list[str]:
     """Return the items of `h1,h2` or of ["h1", "h2"]. Without a separator a text is one item."""
     is_one = isinstance(given, str) or not isinstance(given, Iterable)
     items = [] if given is None else [str(given)] if is_one else map(str, given)  # type: ignore[arg-type]

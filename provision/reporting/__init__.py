@@ -1,1 +1,1 @@
-"""What all commands share: results, exit codes and printing. Runs on the controller."""
+"""Results, exit codes and printing, shared by all commands. Runs on the controller."""

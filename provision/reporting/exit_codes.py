@@ -1,7 +1,10 @@
-"""Exit codes, and the one place that turns a command's errors into them.
+"""Exit codes, and the conversion of a command's errors into exit codes.
 
-0 done; 1 a check failed, or something is incomplete; 2 wrong usage, or the answer is unknown; 130
-interrupted; 141 the reader closed standard output early, as a shell reports SIGPIPE.
+- 0: success.
+- 1: a check failed, or the work is incomplete.
+- 2: a usage error, or the answer is unknown.
+- 130: interrupted.
+- 141: standard output was closed early (the code that a shell reports for SIGPIPE).
 """
 
 from __future__ import annotations
@@ -14,17 +17,18 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from provision.reporting.formats import sentence
 from provision.reporting.output import print_json, print_text, with_program_name
 
 DONE, FAILED, UNKNOWN, INTERRUPTED = 0, 1, 2, 130
 #: Two interruptions within this many seconds count as one.
 SAME_SECONDS = 1.0
-#: Seconds until an ignored interruption is repeated.
+#: How long to wait before resending an interrupt that Python ignored.
 AGAIN_SECONDS = 0.05
 
 
 class CommandError(Exception):
-    """An expected error: its message is all that a person needs. `kind` is for programs."""
+    """An expected error, shown without a traceback. `kind` identifies it in JSON output."""
 
     kind = "error"
     code = UNKNOWN
@@ -34,30 +38,33 @@ class CommandError(Exception):
 
 
 class UsageError(CommandError):
-    """Wrong usage: an option, or the inventory."""
+    """An option or the inventory is invalid."""
 
     kind = "usage"
 
 
 class Declined(CommandError):
-    """The person answered no."""
+    """The user answered no to a confirmation prompt."""
 
     kind = "declined"
     code = FAILED
 
 
 class Interrupted(CommandError):
-    """Ctrl-C, perhaps with a message of the command's own."""
+    """The user pressed Ctrl-C."""
 
     kind = "interrupted"
     code = INTERRUPTED
 
-    def __init__(self, message: str = "interrupted: run it again to finish") -> None:
+    def __init__(self, message: str = "Interrupted. Run the command again to finish.") -> None:
         super().__init__(message)
 
 
 class Detached(Interrupted):
-    """Ctrl-C has ended the watching, not the work. For people the message is ordinary output."""
+    """The user pressed Ctrl-C to stop watching, but the work continues in the background.
+
+    The message is printed as normal output rather than as an error.
+    """
 
 
 class Unexpected(CommandError):
@@ -65,9 +72,9 @@ class Unexpected(CommandError):
 
 
 class _Interrupt:
-    """A signal handler that raises KeyboardInterrupt, once for signals that come together.
+    """A signal handler that raises a single KeyboardInterrupt for a burst of signals.
 
-    Ctrl-C reaches a command and also the process that waits for it, which passes the signal on.
+    One Ctrl-C can arrive twice: directly from the terminal, and forwarded by the parent process.
     """
 
     def __init__(self) -> None:
@@ -80,11 +87,10 @@ class _Interrupt:
             raise KeyboardInterrupt
 
     def raise_again(self, ignored: sys.UnraisableHookArgs) -> None:
-        """Raise a KeyboardInterrupt again that Python ignored, as it came within a destructor or a
-        callback."""
+        """Resend an interrupt that Python ignored because it arrived during a destructor."""
         if issubclass(ignored.exc_type, KeyboardInterrupt):
             self._last = -SAME_SECONDS
-            # Later, as Python ignores exceptions of this method, too.
+            # Use a timer, because Python also ignores exceptions raised by this hook.
             threading.Timer(AGAIN_SECONDS, os.kill, (os.getpid(), signal.SIGINT)).start()
         else:
             sys.__unraisablehook__(ignored)
@@ -94,7 +100,7 @@ _interrupt = _Interrupt()
 
 
 def handle_interruptions() -> None:
-    """Handle SIGTERM as Ctrl-C: its default action would leave running what has begun on hosts."""
+    """Treat SIGTERM like Ctrl-C, so that the command can clean up on the hosts before it exits."""
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, _interrupt)
         if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
@@ -110,15 +116,14 @@ def expected() -> Iterator[None]:
     except Exception as error:
         if isinstance(error, CommandError) or os.environ.get("FAULTLINE_DEBUG") == "1":
             raise
-        message = f"{type(error).__name__}: {error} (FAULTLINE_DEBUG=1 shows where)"
-        raise Unexpected(message) from error
+        message = sentence(f"{type(error).__name__}: {error}")
+        raise Unexpected(f"{message} Set FAULTLINE_DEBUG=1 to see the traceback.") from error
 
 
 def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
-    """Run a command and return its exit code, or that of its error.
+    """Run a command, report any error on standard error, and return the exit code.
 
-    The error's message goes to standard error. With `as_json` standard output is one JSON object on
-    errors too: {"error": {"kind", "message"}}.
+    With `as_json`, an error is also written to standard output as {"error": {"kind", "message"}}.
     """
     handle_interruptions()
     try:

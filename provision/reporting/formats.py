@@ -1,25 +1,25 @@
-"""Numbers as people read them: sizes, time spans, plurals, columns."""
+"""Human-readable formatting of sizes, durations, plurals and tables."""
 
 from __future__ import annotations
 
 import hashlib
 import shlex
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
-#: Digits of a digest that are shown: enough to see whether two are equal.
+#: How many digits of a digest to show. This is enough to tell two digests apart.
 SHOWN_DIGEST = 8
 #: Words longer than this, in characters, are shortened on screen, never in --json.
 SHOWN_WORD = 60
-#: Maximum number of a job's inputs that a message names.
+#: The maximum number of input patterns to list in a message.
 SHOWN_INPUTS = 10
 
 
 def format_inputs(globs: str) -> str:
-    """Format a job's globs, a line each, as options of a command: all of them, or none."""
+    """Format newline-separated globs as --input options, or summarize them if there are many."""
     if len(lines := globs.split("\n")) > SHOWN_INPUTS:
-        return f"--input ... (its {len(lines):,} inputs)"
+        return f"--input ... ({len(lines):,} inputs)"
     return " ".join(f"--input {shlex.quote(line)}" for line in lines)
 
 
@@ -54,28 +54,45 @@ def plural(count: int, singular: str, several: str = "") -> str:
     return f"{count:,} {singular if count == 1 else several or singular + 's'}"
 
 
+def format_times(count: int) -> str:
+    """Format how often something happened: `once`, `twice`, `3 times`."""
+    return {1: "once", 2: "twice"}.get(count, f"{count:,} times")
+
+
+def format_list(items: Iterable[str], conjunction: str = "and") -> str:
+    """Join items for use in a sentence: `h1, h2 and h3`."""
+    *rest, last = list(items) or [""]
+    return f"{', '.join(rest)} {conjunction} {last}" if rest else last
+
+
+def sentence(message: object) -> str:
+    """End a message with a period if it has none, so that another sentence can follow it."""
+    text = str(message).rstrip()
+    return text if not text or text.endswith((".", "?", "!")) else f"{text}."
+
+
 def format_checkpoint(checkpoint: dict[str, Any]) -> str:
-    """Format the time that a checkpoint took, and its size."""
+    """Format a checkpoint's duration and size."""
     took, fork = checkpoint["milliseconds"], checkpoint["fork_milliseconds"]
     return f"{took:,.0f} ms + fork {fork:.1f} ms, {format_size(checkpoint['bytes'])}"
 
 
 def short_digest(digest: str) -> str:
-    """Return a few digits that differ if two digests differ."""
+    """Abbreviate a digest for display."""
     return hashlib.sha256(digest.encode()).hexdigest()[:SHOWN_DIGEST] if digest else "-"
 
 
 def printable(word: str) -> str:
-    """Return a word for a terminal: a long one is shortened, control characters are escaped."""
+    """Prepare a word for display: truncate it if it is long, and escape control characters."""
     text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
     text = text if text.isprintable() else repr(text)[1:-1]
-    # Standard output would escape what the locale lacks, too, but after columns are aligned.
+    # Escape unencodable characters now. Standard output would do it after the columns are aligned.
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     return text.encode(encoding, "backslashreplace").decode(encoding)
 
 
 def columns(rows: Sequence[Sequence[str]], sides: str) -> list[str]:
-    """Return a line for each row. ``sides`` aligns each column: < on the left, > on the right."""
+    """Format rows as aligned columns. ``sides`` has one < (left) or > (right) per column."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     forms = [f"{side}{width}" for side, width in zip(sides, widths, strict=True)]
     return ["  ".join(map(format, row, forms)).rstrip() for row in rows]

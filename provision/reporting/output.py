@@ -1,8 +1,7 @@
-"""Standard output: JSON, text for people, and a quiet exit when the reader leaves (`fab ... |
-head`).
+"""Write text and JSON to standard output, and exit quietly on a broken pipe (`fab ... | head`).
 
-SIGPIPE's default action is no substitute. It would also kill a command when a child or a connection
-to a host breaks off, and leave running what the command had started on hosts.
+Restoring SIGPIPE's default action would not be enough. It would also kill the command when a pipe
+to a child process or a host breaks, with no chance to clean up on the hosts.
 """
 
 from __future__ import annotations
@@ -21,13 +20,14 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, TextIO
 
-#: The exit code that a shell reports for a program that SIGPIPE ended.
+#: The exit code that a shell reports for a program killed by SIGPIPE.
 BROKEN_PIPE = 141
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+INLINE_CODE = re.compile(r"`[^`]+`")
 
 
 class ProgramName:
-    """The name of the program that was called. Hints in messages are written for `fab`."""
+    """The name under which the program was invoked. It replaces `fab` in suggested commands."""
 
     name = "fab"
     hint: re.Pattern[str] | None = None
@@ -40,8 +40,11 @@ class ProgramName:
 
 
 def sudo_command() -> str:
-    """Return the command line of this process, for root. sudo has another PATH and environment, so
-    it has the program's path and our variables."""
+    """Return a command line that reruns this process with sudo.
+
+    sudo resets PATH and the environment, so the command includes the program's full path and all
+    FAULTLINE_* variables.
+    """
     program, words = os.path.abspath(sys.argv[0]), sys.argv[1:]
     if not os.access(program, os.X_OK) or os.path.isdir(program):  # python -m ..., python SCRIPT
         program, words = sys.executable, sys.orig_argv[1:]
@@ -52,8 +55,7 @@ def sudo_command() -> str:
 
 
 def with_program_name(text: str) -> str:
-    """Replace `fab` in a text's hints by the name of the program that was called: `faultline
-    status`."""
+    """Replace `fab` in suggested commands with the name under which the program was invoked."""
     return ProgramName.hint.sub(ProgramName.name, text) if ProgramName.hint else text
 
 
@@ -64,10 +66,10 @@ def print_json(answer: Mapping[str, Any]) -> None:
 
 
 def print_text(text: str, out: TextIO | None = None, *, fold: bool = True) -> None:
-    """Print lines for people, on standard output by default.
+    """Print human-readable text, to standard output by default.
 
-    On a terminal they are folded between words, and control characters are escaped: a file's name
-    or an app's log could change the screen. Elsewhere lines are printed as they are.
+    On a terminal, long lines are wrapped and control characters are escaped, so that a file name or
+    a log line cannot corrupt the screen. Redirected output is left unchanged.
     """
     out, text = sys.stdout if out is None else out, with_program_name(text)
     if out.isatty():
@@ -79,19 +81,19 @@ def print_text(text: str, out: TextIO | None = None, *, fold: bool = True) -> No
 
 
 def folded(line: str, width: int) -> str:
-    """Fold a line into rows of at most `width` characters, except for longer words, and for a
-    command of `sudo_command`, which people paste."""
+    """Wrap a line to `width` columns, without breaking a command that users may want to paste."""
     if line.startswith("sudo "):
         return line
     indent = line[: len(line) - len(line.lstrip())]
+    # NUL stands in for a non-breaking space. `print_text` has already escaped any real NUL.
     return textwrap.fill(
-        line,
+        INLINE_CODE.sub(lambda code: code[0].replace(" ", "\0"), line),
         width,
-        subsequent_indent=indent + "  " * bool(indent),
+        subsequent_indent=f"{indent}  " if indent else "",
         break_long_words=False,
         break_on_hyphens=False,
         replace_whitespace=False,
-    )
+    ).replace("\0", " ")
 
 
 class _Stdout(io.FileIO):
@@ -111,7 +113,7 @@ class _Stdout(io.FileIO):
 
 
 def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
-    """Escape a character that the locale lacks; an undecoded byte of a file name stays itself."""
+    """Escape a character that the locale cannot encode, but pass raw file name bytes through."""
     assert isinstance(error, UnicodeEncodeError)  # noqa: S101 - narrows the type
     character = error.object[error.start]
     is_byte = "\udc80" <= character <= "\udcff"
@@ -120,8 +122,10 @@ def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
 
 
 def exit_on_broken_pipe() -> None:
-    """End the program with BROKEN_PIPE when it writes to a closed standard output. Characters that
-    its encoding lacks are escaped."""
+    """Make the program exit with BROKEN_PIPE if standard output is closed by its reader.
+
+    This also makes standard output escape any characters that it cannot encode.
+    """
     old = sys.stdout
     if not isinstance(old, io.TextIOWrapper):  # standard output is closed (`>&-`)
         return
@@ -140,8 +144,7 @@ def exit_on_broken_pipe() -> None:
 
 
 def _leave(raw: _Stdout) -> None:
-    """Write what is still buffered, because the interpreter ignores errors of its own last
-    flush."""
+    """Flush standard output at exit, because the interpreter's final flush ignores errors."""
     with suppress(SystemExit):
         sys.stdout.flush()
     if raw.unread:

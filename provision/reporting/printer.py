@@ -1,4 +1,4 @@
-"""The one place that turns an operation's progress and result into text, JSON and an exit code."""
+"""Print an operation's progress and result as text or JSON, and choose the exit code."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def code_of(result: AnyResult) -> int:
 
 
 class Printer(Listener):
-    """With ``as_json`` standard output has JSON alone, and progress goes to standard error."""
+    """The listener for the command line. With ``as_json``, progress goes to standard error."""
 
     def __init__(self, *, as_json: bool = False) -> None:
         self.out, self.is_person = sys.stderr if as_json else sys.stdout, not as_json
@@ -60,7 +60,10 @@ class Printer(Listener):
 
     def confirm(self, command: str, question: str) -> None:
         if not sys.stdin.isatty():
-            raise UsageError(f"{command} asks first, and standard input is no terminal: add --yes")
+            raise UsageError(
+                f"{command} needs confirmation, but standard input is not a terminal. "
+                "Add --yes to confirm."
+            )
         sys.stderr.write(f"{question} [y/N] ")
         sys.stderr.flush()
         if sys.stdin.readline().strip().lower() not in ("y", "yes"):
@@ -68,8 +71,11 @@ class Printer(Listener):
 
     @contextmanager
     def activity(self, interval: float = 5.0) -> Iterator[Callable[[str], None]]:
-        """Use standard error. Where that is no terminal, print at most one line every ``interval``
-        seconds, and none for a shorter command; 0 prints all."""
+        """Show a status line on standard error.
+
+        If standard error is not a terminal, print at most one line every ``interval`` seconds, so
+        quick commands print nothing. An interval of 0 prints every update.
+        """
         out = sys.stderr
         if out.isatty():
             from rich.console import Console  # noqa: PLC0415 - as above

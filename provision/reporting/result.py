@@ -1,5 +1,8 @@
-"""The two ways in which an operation speaks: a listener hears its progress, and it returns a
-result. It prints nothing itself; `provision/reporting/printer.py` does."""
+"""The interface between an operation and its caller.
+
+An operation reports progress to a `Listener` and returns a `Result`. Printing is left to
+`provision/reporting/printer.py`.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +12,7 @@ from dataclasses import dataclass
 from typing import Generic, TextIO, TypeVar
 
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import sentence
 
 A_co = TypeVar("A_co", bound=Mapping[str, object], covariant=True)
 T = TypeVar("T")
@@ -18,10 +22,11 @@ T = TypeVar("T")
 class Result(Generic[A_co]):
     """The outcome of an operation.
 
-    ``answer`` is for programs: `--json` prints it, and `faultline.Cluster` returns it. ``text`` is
-    for people: lines, and tables of rich. As a generator it costs programs nothing. ``failed`` says
-    which check failed or which part is missing, ``unknown`` why the operation cannot tell.
-    ``passed_on`` is the exit code of a user's program.
+    - ``answer``: the data that `--json` prints and `faultline.Cluster` returns.
+    - ``text``: human-readable lines and rich tables. Use a generator to build them only if needed.
+    - ``failed``: which check failed, or which part of the work is incomplete.
+    - ``unknown``: why the operation could not reach an answer.
+    - ``passed_on``: the exit code of a user's program, which becomes the command's exit code.
     """
 
     answer: A_co
@@ -32,48 +37,50 @@ class Result(Generic[A_co]):
 
 
 class Verbatim(str):
-    """A line of text that a terminal must not fold, such as one of a log."""
+    """A line that must not be wrapped, such as a log line."""
 
 
 class Listener:
-    """Hears what an operation does. This one shows nothing, and keeps the warnings."""
+    """Receives an operation's progress. This base class only collects warnings."""
 
     #: The stream on which progress is drawn.
     out: TextIO | None = None
-    #: True if a person reads along, for whom hints are worth their time.
+    #: True if the output is for a human reader. Otherwise, operations skip expensive hints.
     is_person = False
-    #: An operation that ends well after Ctrl-C sets this, as its caller's program must still stop.
+    #: Set by an operation that handled Ctrl-C itself, so that the calling program still stops.
     was_interrupted = False
 
     def __init__(self) -> None:
         self.warnings: list[str] = []
 
     def say(self, text: str) -> None:
-        """Hear of a step."""
+        """Report a step."""
 
     def warn(self, text: str) -> None:
-        """Hear of something that went wrong."""
+        """Report a warning."""
         self.warnings.append(text)
 
     def show(self, result: Result[Mapping[str, object]]) -> None:
-        """Hear a result before the end, of an operation that has several or runs until Ctrl-C."""
+        """Report an intermediate result, such as one refresh of `fab status --watch`."""
 
     def confirm(self, command: str, question: str) -> None:  # noqa: ARG002
-        """Ask before a step that cannot be undone. Raises Declined, or UsageError if nobody can
-        answer."""
-        raise UsageError(f"{command} asks first, and a program cannot answer: add yes=True")
+        """Ask for confirmation before a step that cannot be undone.
+
+        Raises Declined if the user says no, or UsageError if there is no user to ask.
+        """
+        raise UsageError(f"{command} needs confirmation. Pass yes=True to confirm.")
 
     def activity(self, interval: float = 5.0) -> AbstractContextManager[Callable[[str], None]]:  # noqa: ARG002
-        """Yield a function that hears what is going on; each text replaces the last one."""
+        """Yield a function that updates a one-line status message."""
         return nullcontext(lambda _: None)
 
     def live(
         self, display: Callable[[TextIO], AbstractContextManager[Callable[[T], None]]]
     ) -> AbstractContextManager[Callable[[T], None]]:
-        """Yield a function that hears a changing state. ``display`` draws it, if anybody looks."""
+        """Yield a function that redraws ``display``, or does nothing without an output stream."""
         return display(self.out) if self.out else nullcontext(lambda _: None)
 
 
 def reasons(by_name: Mapping[str, object]) -> str:
-    """Return the reasons of several hosts as one text: "h1: ...; h2: ..."."""
-    return "; ".join(f"{name}: {reason}" for name, reason in by_name.items())
+    """Combine several errors into one message, such as "h1: Timed out. h2: Disk full."."""
+    return " ".join(f"{name}: {sentence(reason)}" for name, reason in by_name.items())

@@ -12,7 +12,7 @@ from faultline.faults.targets import Target
 from provision.agent.faults.word_count import ArmCrashPoint
 from provision.connect.contract import Connector
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Typed, one_of, share
+from provision.inventory.units import QuantityOption, TextOption, one_of, share
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
@@ -52,7 +52,7 @@ CRASH_WORKER = Kind(
 
 
 def crash_worker(
-    request: FaultCall, *, at: Typed, once: bool, probability: Given, off: bool
+    request: FaultCall, *, at: TextOption, once: bool, probability: QuantityOption, off: bool
 ) -> Result[Begun | Ended]:
     if off:
         if at or once or probability is not None:

@@ -14,7 +14,7 @@ from provision.agent.faults.process import Kill, Stop
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, duration
+from provision.inventory.units import QuantityOption, duration
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
@@ -31,7 +31,7 @@ def lasting_kill() -> Kind:
 
 
 def kill(
-    request: FaultCall, *, primary: bool, every: Given, off: bool
+    request: FaultCall, *, primary: bool, every: QuantityOption, off: bool
 ) -> Result[Killed | KeptDown | Begun | Ended]:
     if (primary or every is not None or off) and request.process != "redis":
         raise UsageError("--primary, --every and --off work only with --process redis.")

@@ -17,7 +17,7 @@ from faultline.faults.targets import Target
 from provision.agent.faults.cpu import CpuShare, LimitCpu, MeasureCpu
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory import units
-from provision.inventory.units import Given
+from provision.inventory.units import QuantityOption
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
@@ -28,7 +28,9 @@ SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_a
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 
 
-def slow(request: FaultCall, cpu: Given, to: Given, unmeasured: bool) -> Result[Begun]:
+def slow(
+    request: FaultCall, cpu: QuantityOption, to: QuantityOption, unmeasured: bool
+) -> Result[Begun]:
     """A limit without an effect is a failure, unless it ended before the measurement did."""
     with LastingInjection(request, SLOW) as fault:
         limits = _limits(fault, cpu, to)
@@ -54,7 +56,9 @@ def slow(request: FaultCall, cpu: Given, to: Given, unmeasured: bool) -> Result[
         return fault.finish()
 
 
-def _limits(fault: LastingInjection, cpu: Given, to: Given) -> dict[Target, float]:
+def _limits(
+    fault: LastingInjection, cpu: QuantityOption, to: QuantityOption
+) -> dict[Target, float]:
     """Return the limit of each target, in percent of one core. Raises UsageError."""
     if (cpu is None) == (to is None):
         raise UsageError(

@@ -11,7 +11,7 @@ from faultline.faults.network.topology import Cuts
 from faultline.faults.options import seed_of
 from provision.inventory import units
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Listed, Typed, listed
+from provision.inventory.units import ListOption, QuantityOption, TextOption, listed
 from provision.reporting.exit_codes import UsageError
 
 PORT = units.count(1, 65535)
@@ -24,18 +24,18 @@ DELAY = units.duration(0.0001, 30)
 class PartitionOptions(NamedTuple):
     """The options for the links of a partition and for their quality."""
 
-    isolate: Listed = None
-    groups: Listed = None
-    one_way: Listed = None
-    links: Listed = None
+    isolate: ListOption = None
+    groups: ListOption = None
+    one_way: ListOption = None
+    links: ListOption = None
     ring: bool = False
     random: bool = False
-    seed: Given = None
-    loss: Given = None
-    rate: Typed = None
-    delay: Given = None
-    jitter: Given = None
-    port: Listed = None
+    seed: QuantityOption = None
+    loss: QuantityOption = None
+    rate: TextOption = None
+    delay: QuantityOption = None
+    jitter: QuantityOption = None
+    port: ListOption = None
 
 
 def refusal(inventory: Inventory) -> str:
@@ -55,7 +55,7 @@ def parse_partition(
     reason = stalls.refusal(inventory, of_packets=of_packets, only_links=bool(typed.links))
     if reason := reason or ("" if typed.links else refusal(inventory)):
         raise UsageError(reason)
-    shapes: dict[str, Listed] = {
+    shapes: dict[str, ListOption] = {
         "--isolate": typed.isolate,
         "--groups": typed.groups,
         "--one-way": typed.one_way,

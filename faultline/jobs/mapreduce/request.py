@@ -13,7 +13,15 @@ from faultline.jobs.planning.specifying import require_good_name
 from faultline.jobs.state import job_names
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Listed, Typed, count, duration, listed, one_of
+from provision.inventory.units import (
+    ListOption,
+    QuantityOption,
+    TextOption,
+    count,
+    duration,
+    listed,
+    one_of,
+)
 from provision.reporting.exit_codes import UsageError
 from wc.core.files.user_paths import absolute
 from wc.jobs.spec import NAME
@@ -48,15 +56,15 @@ def request(
     inputs: list[str],
     output: str,
     *,
-    name: Typed = None,
-    arg: Listed = None,
-    reader: Typed = None,
-    maps: Given = None,
-    reduces: Given = None,
+    name: TextOption = None,
+    arg: ListOption = None,
+    reader: TextOption = None,
+    maps: QuantityOption = None,
+    reduces: QuantityOption = None,
     folder: str | os.PathLike[str] | None = None,
     no_speculation: bool = False,
-    task_timeout: Given = None,
-    skip_bad_records: Given = None,
+    task_timeout: QuantityOption = None,
+    skip_bad_records: QuantityOption = None,
 ) -> MapReduceRequest:
     """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
     if not inventory.job.shared_files:
@@ -96,7 +104,7 @@ def request(
     return MapReduceRequest(job_name, not name, globs, number, not no_speculation, tasks)
 
 
-def _folder(inventory: Inventory, typed: Typed, output: str, name: str) -> str:
+def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> str:
     """Return the folder for intermediate files, which all workers can write. Raises UsageError."""
     if typed:
         return f"{absolute(typed)}/.{name}"

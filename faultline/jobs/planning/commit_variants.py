@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from faultline.jobs import option_values
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Typed
+from provision.inventory.units import QuantityOption, TextOption
 from provision.reporting.exit_codes import UsageError
 from wc.jobs.spec import JobSpec
 
@@ -17,7 +17,9 @@ DELTA = "delta"
 NOT_ATOMIC = ("pipeline", "per-word")
 
 
-def option(typed: Typed, inventory: Inventory, *, publish: Given, update: bool) -> str | None:
+def option(
+    typed: TextOption, inventory: Inventory, *, publish: QuantityOption, update: bool
+) -> str | None:
     """Return the variant typed, or None. Raises UsageError, also if the cluster cannot have it."""
     if typed is None:
         return None

@@ -7,7 +7,7 @@ from faultline.jobs.planning import commit_variants, input_patterns
 from faultline.jobs.planning.specifying import JobRequest
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Typed, count
+from provision.inventory.units import QuantityOption, TextOption, count
 from provision.reporting.exit_codes import UsageError
 
 
@@ -15,18 +15,18 @@ def job_request(
     inventory: Inventory,
     inputs: list[str],
     *,
-    name: Typed = None,
-    tokenizer: Typed = None,
-    encoding_errors: Typed = None,
-    split_size: Given = None,
+    name: TextOption = None,
+    tokenizer: TextOption = None,
+    encoding_errors: TextOption = None,
+    split_size: QuantityOption = None,
     local: bool = False,
     no_speculation: bool = False,
-    write_quorum: Given = None,
-    workers: Given = None,
-    publish: Given = None,
-    commit: Typed = None,
+    write_quorum: QuantityOption = None,
+    workers: QuantityOption = None,
+    publish: QuantityOption = None,
+    commit: TextOption = None,
     update: bool = False,
-    repair: Typed = None,
+    repair: TextOption = None,
 ) -> JobRequest:
     """Return the request for a job. Raises UsageError."""
     if update and not name:

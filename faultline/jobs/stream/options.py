@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from faultline.jobs.planning.specifying import JobRequest
 from provision.inventory.model import Inventory
-from provision.inventory.units import Given, Typed, count, duration, number, one_of
+from provision.inventory.units import QuantityOption, TextOption, count, duration, number, one_of
 from provision.reporting.exit_codes import UsageError
 from wc.core.files.user_paths import FILE, absolute
 from wc.jobs.manifests.schedule import Schedule
@@ -33,16 +33,16 @@ MOST_INPUTS = 20_000_000
 
 def stream_options(
     *,
-    rate: Given = None,
-    ramp: Typed = None,
-    duration: Given = None,
+    rate: QuantityOption = None,
+    ramp: TextOption = None,
+    duration: QuantityOption = None,
     poisson: bool = False,
-    seed: Given = None,
-    batch: Given = None,
+    seed: QuantityOption = None,
+    batch: QuantityOption = None,
     loop: bool = False,
-    policy: Typed = None,
-    in_flight: Given = None,
-    window: Given = None,
+    policy: TextOption = None,
+    in_flight: QuantityOption = None,
+    window: QuantityOption = None,
     watch: str | os.PathLike[str] | None = None,
 ) -> Stream:
     """Return the checked options, without a start time. Raises UsageError."""
