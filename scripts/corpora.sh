@@ -1,21 +1,21 @@
-# Sourced by quickstart, after setup.sh: texts that the workers' user can read. $worker is that
-# user, which `fab provision` creates.
+# Helpers for making input files readable by the workers. Sourced by quickstart after setup.sh.
+# $worker is the user that the workers run as, which `fab provision` creates.
 # shellcheck shell=bash
 
-# Outside home folders, which other users often cannot read.
+# Prefer a location outside the home directory, which other users often cannot read.
 corpora=/var/lib/faultline-corpora
 [ -w /var/lib ] || corpora=${XDG_CACHE_HOME:-$HOME/.cache}/faultline/corpora
 
-# workers_may_read FOLDER: succeeds if the workers' user can read all files below it.
+# workers_may_read DIR: Succeed if the worker user can read every file under DIR.
 workers_may_read() {
     local run_as=(runuser -u "$worker" --)
-    [ "$worker" != root ] || run_as=() # the only user, without root on this machine
+    [ "$worker" != root ] || run_as=() # In a rootless setup, there is no other user to switch to.
     "${run_as[@]}" sh -c \
         'cd "$1" && [ -z "$(find . ! -readable -print -quit)" ]' sh "$1" 2>/dev/null
 }
 
-# copy_privately FOLDER COPY: make a copy that only root and the workers' user can read. It replaces
-# an older copy of the same folder when it is complete.
+# copy_privately DIR COPY: Create a copy that only root and the worker user can read. An existing
+# copy is replaced only once the new one is complete.
 copy_privately() {
     rm -rf "$2.new"
     mkdir -p "$corpora"

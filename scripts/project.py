@@ -1,6 +1,6 @@
-"""Run a program of this project, with its own environment (.venv) or else with this python3.
+"""Run one of the project's modules in .venv, falling back to the current interpreter.
 
-This file itself must work with an older Python, and without any package.
+This file must work on older Python versions and without third-party packages.
 """
 
 import os
@@ -11,11 +11,11 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 def run(module, *words):
-    """Replace this process by `python -m MODULE WORDS...`, with the options that were typed."""
+    """Replace this process with `python -m MODULE WORDS...`, forwarding the script's arguments."""
     python = os.path.join(ROOT, ".venv", "bin", "python")
     if not os.path.exists(python):
         if find_spec("fabric") is None:
-            sys.stderr.write("%s is not there: run scripts/quickstart first\n" % python)  # noqa: UP031
+            sys.stderr.write("%s does not exist. Run `scripts/quickstart` first.\n" % python)  # noqa: UP031
             sys.exit(2)
         python = sys.executable
     folders = [ROOT, *filter(None, [os.environ.get("PYTHONPATH")])]

@@ -1,7 +1,7 @@
-# Sourced by the other scripts: system packages and the virtual environment.
+# Helpers for installing system packages and creating .venv. Sourced by the other scripts.
 # shellcheck shell=bash
 
-# The folder in which the script was called, and the project's.
+# Remember the caller's working directory before changing to the project root.
 caller_folder=$PWD
 project=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$project" || exit 1
@@ -9,7 +9,7 @@ cd "$project" || exit 1
 say() { printf '\n==> %s\n' "$*"; }
 die() { printf '%s\n' "$*" >&2; exit 2; }
 
-# as_root COMMAND...: run it as root, directly or with sudo, which may ask for a password.
+# as_root COMMAND...: Run a command as root, using sudo if necessary. May prompt for a password.
 as_root() {
     if [ "$(id -u)" = 0 ]; then
         "$@"
@@ -18,27 +18,27 @@ as_root() {
     fi
 }
 
-# require_debian: end unless packages can be installed here, as tests and virtual machines need it.
+# require_debian: Exit unless we can install Debian packages, which the tests and VMs require.
 require_debian() {
     command -v apt-get >/dev/null ||
-        die "This needs apt-get (Debian 12 or Ubuntu 24.04, or later)."
-    [ "$(id -u)" = 0 ] || command -v sudo >/dev/null || die "Run this as root, or install sudo."
+        die "This script requires apt-get (Debian 12, Ubuntu 24.04 or later)."
+    [ "$(id -u)" = 0 ] || command -v sudo >/dev/null || die "Run this script as root, or install sudo."
     # Ask for the password before anything else happens.
-    as_root true || die "This needs root, and sudo refuses it to $(id -un). Run it as root."
+    as_root true || die "sudo denied access to $(id -un). Run this script as root."
 }
 
-# install_programs PROGRAM...: install the system programs that hosts need, and these. Who may install
-# nothing here is told what is missing; the script ends if no cluster can run without it.
+# install_programs PROGRAM...: Install the given programs and everything else that hosts need. If
+# the user cannot install packages, list what is missing, and exit if any of it is essential.
 install_programs() {
     local table=(provision/system_programs.py --inventory "${FAULTLINE_INVENTORY:-inventory.toml}" "$@")
     local missing=python3
     ! command -v python3 >/dev/null || ! missing=$(python3 -I -S "${table[@]}" --packages) || return 0
     if may_install; then
-        # shellcheck disable=SC2086 # names of packages
+        # shellcheck disable=SC2086 # Split the list into package names.
         install_packages $missing
         [ "$missing" != python3 ] || install_programs "$@"
     elif [ "$missing" = python3 ]; then
-        die "python3 is missing: install Python 3.11 or later"
+        die "python3 was not found. Install Python 3.11 or later."
     else
         python3 -I -S "${table[@]}" >&2 || exit 2
     fi
@@ -46,22 +46,22 @@ install_programs() {
 
 may_install() { command -v apt-get >/dev/null && may_be_root; }
 
-# may_be_root: succeeds for root, and for users who seem to be allowed to use sudo. It asks for no
-# password: sudo would report the others.
+# may_be_root: Succeed if the user is root or appears to have sudo access. This never prompts for a
+# password, because sudo reports attempts by unauthorized users.
 may_be_root() {
     [ "$(id -u)" = 0 ] || { command -v sudo >/dev/null &&
         { sudo -n true 2>/dev/null || id -nG | grep -qwE 'sudo|admin|wheel'; }; }
 }
 
-# Debian packages start their services, such as Redis or sshd, unless policy-rc.d forbids it. This
-# writes one, unless somebody else's exists. Running services are not affected. Ours contains the
-# word faultline, so the next run, `fab provision` and `fab destroy` recognise and remove one that a
-# killed run left.
+# Debian starts services such as Redis and sshd on installation unless policy-rc.d forbids it, so
+# write a temporary policy file if there is none. Running services are not affected. Our file
+# contains the word "faultline", so if this script is killed, the next run, `fab provision` or `fab
+# destroy` can recognize and remove it.
 policy=/usr/sbin/policy-rc.d
 keep_services_down() {
     [ ! -e "$policy" ] || grep -qs faultline "$policy" || return 0
     trap let_services_up EXIT # also runs on Ctrl-C
-    printf '#!/bin/sh\n# faultline: no service starts meanwhile\nexit 101\n' |
+    printf '#!/bin/sh\n# faultline: do not start services during installation\nexit 101\n' |
         as_root tee "$policy" >/dev/null
     as_root chmod 755 "$policy"
 }
@@ -70,7 +70,7 @@ let_services_up() {
     trap - EXIT
 }
 
-# install_packages NAME...: print and install the missing Debian packages.
+# install_packages NAME...: Install any of the given Debian packages that are missing.
 install_packages() {
     local missing=() name
     for name in "$@"; do
@@ -88,11 +88,11 @@ install_packages() {
     let_services_up
     [ "$code" = 0 ] || {
         tail -n 20 "$log" >&2
-        die "apt-get failed (full log: $log)"
+        die "apt-get failed. See $log for the full log."
     }
     rm -f "$log"
-    # Debian's packages also start their servers at each boot, which no cluster needs. Disable
-    # them, but only after a new installation: those that were here before are left alone.
+    # Debian also enables these servers at boot, which the cluster does not need. Disable the ones
+    # we just installed, but leave existing installations alone.
     [ -d /run/systemd/system ] || return 0
     for name in redis-server etcd-server postgresql; do
         case " ${missing[*]} " in *" $name "*)
@@ -101,14 +101,14 @@ install_packages() {
     done
 }
 
-# find_python: print the path of `python3` if it is 3.11 or later and hosts' users can run it, else
-# that of the system's.
+# find_python: Print the path to `python3` if it is version 3.11 or later and the cluster's users
+# can run it. Otherwise, print the path to the system Python.
 find_python() {
     python3 -I -S provision/system_programs.py --python ||
-        die "Python 3.11 or later is needed; this one is $(python3 --version 2>&1)."
+        die "Python 3.11 or later is required, but found $(python3 --version 2>&1)."
 }
 
-# make_environment GROUP...: install the project, editable, with these optional groups into .venv.
+# make_environment GROUP...: Install the project into .venv in editable mode, with the given extras.
 make_environment() {
     local python stamp group missing=no pinned=provision/build/requirements.txt
     if [ ! -x .venv/bin/python ]; then
@@ -116,17 +116,19 @@ make_environment() {
         "$python" -m venv --clear .venv
     fi
     stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
-    [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes what it was not asked for
+    [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes extras that were not requested.
     for group in "$@"; do
         [ "$(cat ".venv/made-$group" 2>/dev/null)" = "$stamp" ] || missing=yes
     done
     [ "$missing" = yes ] || return 0
-    say "Installing faultline and its Python packages into $project/.venv (about a minute)"
+    say "Installing faultline into $project/.venv (this takes about a minute)"
     [ -x .venv/bin/fab ] || rm -f .venv/made-*
-    .venv/bin/python -c 'import pip' 2>/dev/null || .venv/bin/python -m ensurepip >/dev/null # uv's has none
-    # Packages that hosts run too are installed here in the same versions.
+    # Environments created by uv do not include pip.
+    .venv/bin/python -c 'import pip' 2>/dev/null || .venv/bin/python -m ensurepip >/dev/null
+    # Pin shared dependencies to the versions that the hosts use.
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
-    # Tests write their own bytecode, and compiling all their packages would double the time.
+    # The tests use their own bytecode cache, and compiling their dependencies would double the
+    # installation time.
     local compile=--compile IFS=,
     [ "$*" = control ] || compile=--no-compile
     .venv/bin/python -m pip install --quiet --disable-pip-version-check "$compile" \

@@ -69,7 +69,7 @@ class Reasons:
             return
         crash = getattr(report.longrepr, "reprcrash", None)
         lines = str(crash.message if crash else report.longrepr).strip().splitlines()
-        reason = lines[0][:300] if lines else "no reason"
+        reason = lines[0][:300] if lines else "no reason given"
         self._terminal.write_line(f"\n{report.nodeid} ({report.when}): {reason}")
 
 

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 large = pytest.mark.skipif(
-    os.environ.get("FAULTLINE_LARGE") != "1", reason="takes minutes: set FAULTLINE_LARGE=1"
+    os.environ.get("FAULTLINE_LARGE") != "1",
+    reason="takes several minutes (set FAULTLINE_LARGE=1 to run)",
 )
 
 

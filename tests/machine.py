@@ -29,7 +29,7 @@ def against_namespaces() -> str:
     if os.geteuid() != 0 or own_namespaces.is_only_user():
         return "needs root"
     reason = placement.obstacle() or ("" if shutil.which("iptables") else "iptables is missing")
-    return reason and f"needs network namespaces: {reason}"
+    return f"needs network namespaces: {reason}" if reason else ""
 
 
 def require_root() -> None:
@@ -48,12 +48,12 @@ def require_disks() -> None:
 def hdrh() -> ModuleType:
     """Return the reference for percentiles. Without it the test, or its whole file, is skipped."""
     if not find_spec("hdrh"):
-        skip("needs hdrhistogram, which needs a C compiler")
+        skip("needs hdrhistogram, which cannot be installed without a C compiler")
     return import_module("hdrh.histogram")
 
 
 def needs_program(name: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(not shutil.which(name), reason=f"needs the program {name}")
+    return pytest.mark.skipif(not shutil.which(name), reason=f"{name} is not installed")
 
 
 #: Marks for tests that run as an ordinary user too, but for this one.

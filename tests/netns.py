@@ -225,7 +225,7 @@ def poll(condition: Callable[[], object], seconds: float = SECONDS) -> None:
     deadline = asked + seconds
     while not condition():
         now = time.monotonic()
-        assert now < deadline, f"not within {seconds:g} s: {awaited(condition)}"
+        assert now < deadline, f"Timed out after {seconds:g} s waiting for: {awaited(condition)}"
         # Asking takes the processor from what is waited for: a quarter of the time at most.
         time.sleep(max(0.05, 3 * (now - asked)))
         asked = time.monotonic()

@@ -1,7 +1,7 @@
-"""Access control of the dashboard: the token, a local Host header, and the same origin. Pure.
+"""Access control for the dashboard, based on the token and the Host and Origin headers.
 
-The server listens on loopback. But any website in the same browser can send requests there, by a
-name of its own that resolves to 127.0.0.1. So the Host header must be a local name.
+The server only listens on loopback, but any website open in the same browser could reach it through
+a domain that resolves to 127.0.0.1 (DNS rebinding). The Host header must therefore be a local name.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ LOCAL = ("127.0.0.1", "localhost", "[::1]")
 
 
 def refusal(token: str, request_token: str, headers: Mapping[str, str]) -> str:
-    """Return the reason to refuse a request with this token, or ""."""
+    """Return the reason for rejecting a request, or an empty string if it is allowed."""
     host = headers.get("host", "")
     if host.rpartition(":")[0] not in LOCAL:
-        return "open this page at 127.0.0.1 or localhost"
+        return "The dashboard is only available at 127.0.0.1 or localhost."
     origin = headers.get("origin")
     if origin is not None and urlsplit(origin).netloc != host:
-        return "requests are accepted from the dashboard's own page only"
+        return "Cross-origin requests are not allowed."
     if not secrets.compare_digest(request_token.encode(), token.encode()):
-        return "the address lacks its token: open the one that `fab dashboard` printed"
+        return "The token is missing or incorrect. Open the URL printed by `fab dashboard`."
     return ""

@@ -110,7 +110,7 @@ class Dashboard:
             return Response(_plotly(), media_type=KINDS[".js"])
         file = PAGE / name
         if file.name not in {path.name for path in PAGE.iterdir()}:
-            return PlainTextResponse("there is no such page\n", 404)
+            return PlainTextResponse("Page not found.\n", 404)
         # The page requests its parts with its own token.
         text = file.read_text()
         if file.suffix == ".html":
@@ -156,7 +156,8 @@ class Dashboard:
         try:
             words = allowed(shlex.split((await request.json())["run"]))
         except (ValueError, KeyError, TypeError, AttributeError):
-            return JSONResponse({"code": 2, "text": 'expected: {"run": "a command"}'}, 400)
+            message = 'The request body must be JSON of the form {"run": "COMMAND"}.'
+            return JSONResponse({"code": 2, "text": message}, 400)
         except UsageError as error:
             return JSONResponse({"code": 2, "text": str(error)}, 400)
         words += [f"--inventory={self._path}"] if self._path else []
@@ -177,7 +178,7 @@ def allowed(words: list[str]) -> list[str]:
     Raises UsageError for any other command, a second one, and options that it does not declare.
     """
     if not words or words[0] not in COMMANDS:
-        raise UsageError(f"allowed are {', '.join(COMMANDS)}")
+        raise UsageError(f"The dashboard can only run these commands: {', '.join(COMMANDS)}.")
     command, options = parse(words, CoreCluster.commands())
     return [command.name] + [
         flag(command.parameters[name]) + ("" if value is True else f"={item}")

@@ -60,7 +60,7 @@ class Collector:
                 ):
                     self._log.extend(f"{host.name} {line}" for line in answer["log"])
                     self._latest[host.name] = time.monotonic(), answer
-                reason = "its observer ended"
+                reason = "The monitoring process exited."
             except ConnectorError as error:
                 reason = str(error)
             self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
@@ -85,9 +85,11 @@ class Collector:
         now = time.monotonic()
         answers: dict[str, Any] = {}
         for host in self.inventory.hosts:
-            last, answer = self._latest.get(host.name, (now, HostError(host.name, "not asked yet")))
-            is_silent = now - last > SILENCE_SECONDS
-            answers[host.name] = HostError(host.name, "does not answer") if is_silent else answer
+            pending = HostError(host.name, "Waiting for the first response.")
+            last, answer = self._latest.get(host.name, (now, pending))
+            if now - last > SILENCE_SECONDS:
+                answer = HostError(host.name, "The host is not responding.")
+            answers[host.name] = answer
         status: dict[str, Any] = dict(compose(self.inventory, answers))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
         status["at"] = time.time()

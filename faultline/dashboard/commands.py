@@ -51,7 +51,7 @@ def dashboard(
         from faultline.dashboard.collector import Collector  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise CommandError(
-            f"{error.name} is not installed: run {install_command('control')}"
+            f"{error.name} is not installed. Run `{install_command('control')}` to install it."
         ) from None
     listening = socket.socket()
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -59,17 +59,19 @@ def dashboard(
         listening.bind(("127.0.0.1", number))
         listening.listen()  # an early request waits, and is not refused
     except OSError as error:
-        raise UsageError(f"--port {number}: {error.strerror}; 0 takes any free port") from None
+        raise UsageError(
+            f"Cannot listen on port {number}: {error.strerror}. Use --port 0 to pick a free port."
+        ) from None
     address = f"http://127.0.0.1:{listening.getsockname()[1]}/?token={quote(token, safe='')}"
     listener.show(served := Result(Served(address=address)))
-    listener.say(f"{address}\nCtrl-C ends it")
+    listener.say(f"{address}\nPress Ctrl-C to stop the dashboard.")
     handler = signal.getsignal(signal.SIGTERM)
     try:
         with _redirection(address) as page:
             if open_page:
                 # Before an ordinary user becomes root of hosts: browsers refuse to run as root.
                 if not webbrowser.open(page):
-                    listener.warn("there is no browser here that could open it")
+                    listener.warn("Cannot launch a browser. Open the URL manually.")
                 inventory = open_inventory(inventory_path)
             collector = Collector(inventory)
             board = Dashboard(collector, token, inventory_path, lambda: server.should_exit)
@@ -103,7 +105,7 @@ def _token(path: str) -> str:
     try:
         token = read_text(path).strip()
     except OSError as error:
-        raise UsageError(f"--token-file {path}: {error.strerror}") from None
+        raise UsageError(f"Cannot read --token-file {path}: {error.strerror}.") from None
     if len(token) < 16:
-        raise UsageError(f"--token-file {path}: at least 16 characters are expected")
+        raise UsageError(f"The token in --token-file {path} must be at least 16 characters long.")
     return token

@@ -1,4 +1,4 @@
-"""The status as metrics for Prometheus. Those of a Redis have the names of redis_exporter."""
+"""Export the cluster status as Prometheus metrics. Redis metrics use redis_exporter's names."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from prometheus_client.registry import Collector
 
 
 class Status(Collector):
-    """The metrics of the status that ``snapshot`` returns (dashboard/collector.py)."""
+    """A Prometheus collector that calls ``snapshot`` for the cluster status on each scrape."""
 
     def __init__(self, snapshot: Callable[[], dict[str, Any]]) -> None:
         self._snapshot = snapshot
@@ -39,20 +39,20 @@ def _hosts(status: dict[str, Any]) -> Iterator[Metric]:
     hosts = status["hosts"]
     yield _gauge(
         "faultline_host_up",
-        "Whether the host answers.",
+        "Whether the host is reachable.",
         ["host"],
         {(name,): not host["error"] for name, host in hosts.items()},
     )
     processes = [(name, process) for name, host in hosts.items() for process in host["processes"]]
     yield _gauge(
         "faultline_process_up",
-        "Whether a supervised process runs.",
+        "Whether the supervised process is running.",
         ["host", "process"],
         {(name, process["name"]): process["state"] == "RUNNING" for name, process in processes},
     )
     restarts = CounterMetricFamily(
         "faultline_process_restarts",
-        "How often a process was started again.",
+        "Number of times the process has been restarted.",
         labels=["host", "process"],
     )
     for name, process in processes:
@@ -60,14 +60,14 @@ def _hosts(status: dict[str, Any]) -> Iterator[Metric]:
     yield restarts
     yield _gauge(
         "faultline_link_up",
-        "Whether a host can connect to another.",
+        "Whether the source host can connect to the target host.",
         ["source", "target"],
         {(a, b): up for a, row in status["reachability"].items() for b, up in row.items()},
     )
     faults = status["faults"]
     yield _gauge(
         "faultline_fault_remaining_seconds",
-        "How long a fault is still in force.",
+        "Time remaining until the fault heals.",
         ["host", "target", "fault"],
         {
             (fault["host"], fault["target"], fault["fault"]): fault["seconds_left"]
@@ -80,20 +80,20 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
     replicas = status["replicas"]
     yield _gauge(
         "redis_up",
-        "Whether the host's replica answers.",
+        "Whether the host's replica is reachable.",
         ["host"],
         {(name,): replica["reachable"] for name, replica in replicas.items()},
     )
     measured = {name: replica for name, replica in replicas.items() if replica["redis"]}
     yield _gauge(
         "redis_memory_used_bytes",
-        "Memory of the replica's Redis.",
+        "Memory used by the replica's Redis server.",
         ["host"],
         {(name,): replica["redis"]["memory"] for name, replica in measured.items()},
     )
     yield _gauge(
         "faultline_replica_applied_splits",
-        "Splits of the latest job that the replica has.",
+        "Number of splits the replica has applied for the latest job.",
         ["host"],
         {(name,): replica["applied"] for name, replica in replicas.items()},
     )
@@ -101,13 +101,13 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
     if missing:
         yield _gauge(
             "faultline_replica_missing_splits",
-            "Splits of the latest job that only other replicas have.",
+            "Number of splits in the latest job that other replicas have but this one is missing.",
             ["host"],
             missing,
         )
     yield _gauge(
         "faultline_replicas_converged",
-        "Whether all replicas answer and hold the same.",
+        "Whether all replicas are reachable and identical.",
         [],
         {(): status["converged"]},
     )
@@ -115,9 +115,9 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
 
 def _workers(workers: list[dict[str, Any]]) -> Iterator[Metric]:
     for name, key, unit, text in (
-        ("splits", "splits", 1, "Splits of the latest job that the worker has counted."),
-        ("speed_bytes_per_second", "speed", 1, "Speed of the worker while it counts."),
-        ("cpu_ratio", "cpu", 100, "Share of one core that the worker gets while it counts."),
+        ("splits", "splits", 1, "Number of splits the worker has counted for the latest job."),
+        ("speed_bytes_per_second", "speed", 1, "Worker throughput while counting."),
+        ("cpu_ratio", "cpu", 100, "Worker CPU usage while counting, as a fraction of one core."),
         ("memory_bytes", "memory", 1, "Resident memory of the worker."),
     ):
         yield _gauge(
@@ -134,7 +134,7 @@ def _job(job: dict[str, Any]) -> Iterator[Metric]:
         splits["total"] = job["total"]
     yield _gauge(
         "faultline_job_splits",
-        "Splits of the latest job.",
+        "Number of splits in the latest job, by state.",
         ["job", "state"],
         {(job["name"], state): number for state, number in splits.items()},
     )
@@ -144,7 +144,7 @@ def _figures(figures: dict[str, Any]) -> Iterator[Metric]:
     latency = {("50",): figures["p50"], ("99",): figures["p99"]}
     yield _gauge(
         "faultline_latency_seconds",
-        "Latency of the latest second's inputs, from when they were due to their commit.",
+        "Time from an input's scheduled arrival to its commit, measured over the last second.",
         ["percentile"],
         {which: ms / 1000 for which, ms in latency.items() if ms is not None},
     )

@@ -29,7 +29,7 @@ BUILD_SECONDS = 300
 
 def fix() -> str:
     """Return what lets `fab provision` build the extension on this machine."""
-    return f"{system_programs.remedy_here(('cc', 'Python.h'))}, then fab provision"
+    return f"{system_programs.remedy_here(('cc', 'Python.h'))} Then run `fab provision`."
 
 
 class CannotBuild(Exception):
@@ -55,9 +55,9 @@ def build() -> Path:
         return PACKAGES / PLACE / NAME
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
-        raise CannotBuild("there is no C compiler")
+        raise CannotBuild("No C compiler was found.")
     if not (Path(sysconfig.get_path("include")) / "Python.h").exists():
-        raise CannotBuild(f"Python's headers are not in {sysconfig.get_path('include')}")
+        raise CannotBuild(f"The Python headers were not found in {sysconfig.get_path('include')}.")
     version = subprocess.run([compiler, "--version"], capture_output=True, check=False).stdout
     key = hashlib.sha256(version)
     for source in kernel_sources():
@@ -90,10 +90,10 @@ def _compile(target: Path) -> None:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise CannotBuild(f"not built within {BUILD_SECONDS} s") from None
+            raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
         libraries = sorted(Path(folder).rglob("*.so"))
         if done.returncode != 0 or not libraries:
-            raise CannotBuild(f"the compiler says: {(done.stderr or done.stdout).strip()[-600:]}")
+            raise CannotBuild(f"Compilation failed: {(done.stderr or done.stdout).strip()[-600:]}")
         libraries[0].replace(target)  # another run may have built the same bytes meanwhile
 
 
@@ -102,7 +102,7 @@ def main() -> int:
         beside = Path(shutil.copy(build(), PACKAGES / PLACE / f"{NAME}.new"))
         beside.replace(PACKAGES / PLACE / NAME)  # processes may have the old one mapped
     except CannotBuild as error:
-        sys.stderr.write(f"the compiled kernel is not built: {error} ({fix()})\n")
+        sys.stderr.write(f"Cannot build the C extension. {error}\n{fix()}\n")
         return 1
     return 0
 

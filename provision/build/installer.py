@@ -86,7 +86,7 @@ def write_scripts(wheel: str, entry_points: str, folder: Path) -> None:
 
 def write(wheel: str, folder: Path, name: str, content: bytes, mode: int) -> None:
     if name.startswith("/") or ".." in name.split("/"):
-        sys.exit(f"{wheel}: {name} would be outside the environment")
+        sys.exit(f"Cannot install {wheel} because the path {name} is outside the environment.")
     path = folder / name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)  # bin/python is a link to the system's

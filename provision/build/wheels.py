@@ -176,8 +176,9 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
         )
         if done.returncode != 0:
             raise WheelError(
-                f"wheels for Python {version} on {machine} cannot be downloaded (needed once, then"
-                f" kept in {folder.parent}): {done.stderr.strip()[-600:]}"
+                f"Cannot download the wheels for Python {version} on {machine}. They only need to "
+                f"be downloaded once, and are then cached in {folder.parent}. "
+                f"pip reported: {done.stderr.strip()[-600:]}"
             )
         try:
             aside.rename(folder)
@@ -185,7 +186,10 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
             if not folder.is_dir():
                 raise
     except subprocess.TimeoutExpired:
-        raise WheelError(f"no wheels after {PIP_SECONDS} s: is the package index slow?") from None
+        raise WheelError(
+            f"Downloading wheels timed out after {PIP_SECONDS} s. "
+            "Check your connection to the package index."
+        ) from None
     finally:
         shutil.rmtree(aside, ignore_errors=True)
 

@@ -1,9 +1,9 @@
-# Sourced by scripts/vms: start and stop machines. The folder $vms/NAME has a machine's disk, keys
-# and log.
+# Start and stop the machines. Sourced by scripts/vms.
 #
-# disk.qcow2 stores the differences from the image. own.tar is the second disk, which is unpacked at
-# boot: the address, the SSH host key, and the public key that may log in. The host key is made
-# here, so known_hosts is complete before the machine first starts.
+# Each machine keeps its disks, keys and logs in $vms/NAME. disk.qcow2 is an overlay on the base
+# image. own.tar is a second disk that is unpacked at boot and contains the address, the SSH host
+# key and the authorized login key. Generating the host key here lets us write known_hosts before
+# the first boot.
 # shellcheck shell=bash
 
 probe_seconds=20
@@ -12,18 +12,18 @@ boot_seconds=600
 boot_options="net.ifnames=0 panic=1
     systemd.default_device_timeout_sec=$boot_seconds systemd.default_timeout_start_sec=$boot_seconds"
 
-pid_of() { # NAME: print its process id; fail if it does not run
+pid_of() { # NAME: Print the machine's PID, or fail if it is not running.
     local pid
     pid=$(cat "$vms/$1/pid" 2>/dev/null) || return 1
-    # The system may have given the id to another process.
+    # The PID may have been reused by another process.
     grep -qsF "$vms/$1/disk.qcow2" "/proc/$pid/cmdline" && echo "$pid"
 }
 
-# kvm_works: start a kernel under KVM, as a guest may hang even if /dev/kvm exists. Without a disk
-# the kernel panics and reboots at once, which ends qemu (-no-reboot).
+# kvm_works: Try booting a kernel under KVM, because guests can hang even if /dev/kvm exists. With
+# no disk, the kernel panics and reboots immediately, which makes qemu exit (-no-reboot).
 kvm_works() {
     [ -w /dev/kvm ] || return 1
-    # If qemu crashes, the inner shell reports it, and its output is discarded.
+    # Use an inner shell so that we can discard the shell's error message if qemu crashes.
     bash -c '"$@" || exit 1' bash timeout "$probe_seconds" qemu-system-x86_64 -accel kvm \
         -cpu host -m 256 -display none -nodefaults -no-reboot -kernel "$image/vmlinuz" \
         -append "panic=-1 quiet" </dev/null >/dev/null 2>&1
@@ -33,13 +33,13 @@ choose_accelerator() { # set $accelerator and $cpu
     local choice=$vms/accelerator
     [ "$accelerator" != auto ] || accelerator=$(cat "$choice" 2>/dev/null || echo auto)
     if [ "$accelerator" = auto ]; then
-        say "Trying KVM (at most $probe_seconds s)"
+        say "Checking whether KVM works (up to $probe_seconds s)"
         if kvm_works; then accelerator=kvm; else accelerator=tcg; fi
     fi
     echo "$accelerator" >"$choice"
     case "$accelerator" in
-        kvm) cpu=host; echo "KVM: the processor's own virtualisation" ;;
-        tcg) cpu=max,la57=off; echo "tcg: software emulation, some ten times slower than KVM" ;;
+        kvm) cpu=host; echo "Using hardware virtualization (KVM)." ;;
+        tcg) cpu=max,la57=off; echo "Using software emulation (tcg), which is about 10 times slower than KVM." ;;
     esac
 }
 
@@ -72,7 +72,7 @@ make_own_disk() { # NAME
     } >"$own/etc/hosts"
     chmod -R u=rwX,go=rX "$own"
     chmod 600 "$own/etc/ssh/ssh_host_ed25519_key"
-    # Owners by number: 1000 is the image's first user, admin.
+    # UID 1000 is admin, the first user created in the image.
     tar -C "$own" --owner=0 --group=0 -cf "$folder/own.tar" etc
     tar -C "$own" --owner=1000 --group=1000 -rf "$folder/own.tar" home/admin/.ssh
     chmod 600 "$folder/own.tar"
@@ -84,7 +84,7 @@ start_machine() { # NAME
     [ -e "$folder/disk.qcow2" ] ||
         qemu-img create -q -f qcow2 -F raw -b "$image/root.ext4" "$folder/disk.qcow2"
     make_own_disk "$1"
-    "${gently[@]}" "${enter[@]}" qemu-system-x86_64 -name "$1" -daemonize -pidfile "$folder/pid" \
+    "${low_priority[@]}" "${enter[@]}" qemu-system-x86_64 -name "$1" -daemonize -pidfile "$folder/pid" \
         -accel "$accelerator" -cpu "$cpu" -smp "$cpus" -m "$memory" \
         -display none -nodefaults -no-reboot -serial "file:$folder/console.log" \
         -kernel "$image/vmlinuz" -initrd "$image/initrd" \
@@ -97,28 +97,28 @@ start_machine() { # NAME
         -object rng-random,filename=/dev/urandom,id=rng -device virtio-rng-pci,rng=rng \
         2>"$folder/qemu.log" 9>&- || {
         cat "$folder/qemu.log" >&2
-        die "$1: qemu did not start, see above"
+        die "$1: qemu failed to start. See the output above."
     }
 }
 
-answers() { # NAME: succeed if a login works
+is_reachable() { # NAME: Succeed if we can log in over SSH.
     ssh -F "$vms/ssh_config" -o ConnectTimeout=5 "$1" true </dev/null 2>"$vms/$1/ssh.log"
 }
 
 wait_for_machine() { # NAME
     local begun=$SECONDS
-    until answers "$1"; do
+    until is_reachable "$1"; do
         pid_of "$1" >/dev/null ||
-            die "$1 has ended: $(tail -n 3 "$vms/$1/console.log" "$vms/$1/qemu.log")"
+            die "$1 exited during boot: $(tail -n 3 "$vms/$1/console.log" "$vms/$1/qemu.log")"
         [ $((SECONDS - begun)) -lt "$boot_seconds" ] ||
-            die "$1 does not answer after $boot_seconds s ($(tail -n 1 "$vms/$1/ssh.log"));" \
-                "its console: $vms/$1/console.log"
+            die "$1 is still unreachable after $boot_seconds s. See $vms/$1/console.log for its" \
+                "console output. Last SSH error: $(tail -n 1 "$vms/$1/ssh.log")"
         sleep 1
     done
-    echo "$1 answers at $(address_of "$1")"
+    echo "$1 is reachable at $(address_of "$1")"
 }
 
-stop_machine() { # NAME: end it without a shutdown, as its disk is removed too
+stop_machine() { # NAME: Kill the machine. Its disk is deleted, so it needs no clean shutdown.
     local pid
     pid=$(pid_of "$1") && {
         kill "$pid" 2>/dev/null || true

@@ -1,13 +1,13 @@
-# Sourced by scripts/vms: the machines' network, a bridge in a separate network namespace.
+# Connect the machines with a bridge in a separate network namespace. Sourced by scripts/vms.
 #
-# No address, rule or route of this computer changes, and the machines cannot reach any other
-# network. Commands enter by `nsenter`.
+# This leaves the computer's addresses, firewall rules and routes untouched, and the machines cannot
+# reach any other network. Commands use `nsenter` to enter the namespace.
 # shellcheck shell=bash
 
 subnet=198.18.1
 bridge=bridge
 
-# Machines in another folder ($FAULTLINE_VMS) get a separate network.
+# Each $FAULTLINE_VMS directory gets its own network.
 netns=faultline-vms
 [ "$vms" = "$default_vms" ] || netns+=-$(echo "$vms" | cksum | cut -d' ' -f1)
 enter=(nsenter "--net=/run/netns/$netns")
@@ -16,10 +16,10 @@ address_of() { echo "$subnet.${1#v}"; }
 
 network_up() {
     if [ ! -e "/run/netns/$netns" ]; then
-        say "Making the network: a bridge in the namespace $netns"
+        say "Creating a bridge in the network namespace $netns"
         ip netns add "$netns"
     fi
-    # Each step can be repeated, so a run completes an interrupted one.
+    # Every step is idempotent, so it is safe to rerun after an interruption.
     inside link set lo up
     has_link "$bridge" || inside link add "$bridge" type bridge forward_delay 0
     inside address replace "$subnet.254/24" dev "$bridge"

@@ -47,41 +47,48 @@ class UsageError(Exception):
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m wc.mapreduce",
-        description="Run an app's map and reduce over files.",
-        epilog="exit codes: 0 done; 1 the app failed; 2 wrong usage; 130 interrupted\n"
+        description="Run an app's map and reduce functions on a set of files.",
+        epilog="exit codes: 0 success, 1 the app failed, 2 usage error, 130 interrupted\n"
         f"example: {EXAMPLE}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--app", required=True, type=os.path.expanduser, help="a Python file with map and reduce")
+    add("--app", required=True, type=os.path.expanduser,
+        help="Python file that defines the map and reduce functions.")  # fmt: skip
     inputs = parser.add_mutually_exclusive_group(required=True)
-    inputs.add_argument("--input", action="append", help="a quoted glob; may be repeated")
-    inputs.add_argument("--stdin", action="store_true", help="read a JSON list of globs from there")
+    inputs.add_argument(
+        "--input", action="append", help="Input files, as a quoted glob. Can be repeated."
+    )
+    inputs.add_argument(
+        "--stdin", action="store_true", help="Read a JSON list of globs from standard input."
+    )
     add("--output", required=True, type=os.path.expanduser,
-        help="a new folder, or a URL such as s3://bucket/words")  # fmt: skip
+        help="Output directory to create, or a URL such as s3://bucket/words.")  # fmt: skip
     add("--folder", type=absolute,
-        help="folder for intermediate files (default: beside the output)")  # fmt: skip
-    add("--arg", action="append", default=[], metavar="KEY=VALUE", help="an argument of the app")
-    add("--reader", choices=READERS, default="", help="record type (default: the app's)")
-    add("--maps", type=_positive, help="approximate number of map tasks (default: one per 16 MiB)")
+        help="Directory for intermediate files (default: next to the output).")  # fmt: skip
+    add("--arg", action="append", default=[], metavar="KEY=VALUE",
+        help="Pass an argument to the app. Can be repeated.")  # fmt: skip
+    add("--reader", choices=READERS, default="",
+        help="How to divide the input into records (default: set by the app).")  # fmt: skip
+    add("--maps", type=_positive, help="Approximate number of map tasks (default: one per 16 MiB).")
     add("--reduces", type=_positive, default=1,
-        help="number of reduce tasks, one output file each (default: 1)")  # fmt: skip
+        help="Number of reduce tasks (default: 1). Each task writes one output file.")  # fmt: skip
     add("--engine", choices=ENGINES, default="sequential",
-        help="engine that runs the tasks (default: sequential)")  # fmt: skip
+        help="Engine to run the tasks on (default: sequential).")  # fmt: skip
     add("--address", default="",
-        help="address of Dask scheduler, Spark master or Ray cluster "
-        "(default: start one here)")  # fmt: skip
+        help="Address of the Dask scheduler, Spark master or Ray cluster "
+        "(default: start one locally).")  # fmt: skip
     add("--skip-bad-records", type=_positive, default=0, metavar="N",
-        help="number of failing records that each map task may skip, and names")  # fmt: skip
-    add("--keep", type=lambda typed: Path(absolute(typed)), metavar="FOLDER",
-        help="folder for readable copies of the intermediate files")  # fmt: skip
-    add("--json", action="store_true", help="one JSON object on standard output")
+        help="Skip and report up to N bad records per map task.")  # fmt: skip
+    add("--keep", type=lambda typed: Path(absolute(typed)), metavar="DIR",
+        help="Save human-readable copies of the intermediate files in DIR.")  # fmt: skip
+    add("--json", action="store_true", help="Print the result as JSON.")
     return parser
 
 
 def _positive(text: str) -> int:
     if not text.isdecimal() or not int(text):
-        raise argparse.ArgumentTypeError(f"{text!r}: a whole number, at least 1")
+        raise argparse.ArgumentTypeError(f"Expected a positive integer, got {text!r}.")
     return int(text)
 
 
@@ -91,14 +98,16 @@ def _plan(options: argparse.Namespace) -> MapReduceJob:
         with tokenize.open(options.app) as file:
             source = file.read()
     except OSError as error:
-        raise UsageError(f"--app {options.app}: {error.strerror}") from None
+        raise UsageError(f"Cannot read --app {options.app}: {error.strerror}.") from None
     except (SyntaxError, UnicodeDecodeError) as error:
-        raise UsageError(f"--app {options.app}: {error}; save it as UTF-8") from None
+        raise UsageError(
+            f"Cannot decode --app {options.app}: {error}. Save the file as UTF-8."
+        ) from None
     reader = load(options.app, source, arguments, options.reader).reader
     try:
         globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
     except ValueError as error:
-        raise UsageError(f"--input {error}") from None
+        raise UsageError(f"--input: {error}") from None
     files = expand_all(globs, "whitespace")
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
@@ -151,7 +160,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         except OSError as error:
             rescued = job.output.rename(f"{job.folder}-output")
             raise UsageError(
-                f"--output {options.output}: {error}; the complete output is in {rescued}"
+                f"Cannot write to --output {options.output}: {error}\n"
+                f"The complete output was saved in {rescued}."
             ) from error
     finally:
         shutil.rmtree(job.folder, ignore_errors=True)
@@ -166,18 +176,22 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
 
 def main(words: list[str] | None = None, out: Callable[..., None] = print) -> int:
     options = _parser().parse_args(words)
+    descriptors = [STDOUT] if options.json else []  # Keep the app's output out of the JSON.
     try:
-        with redirected(STDERR, *[STDOUT] * options.json):  # an app may print
+        with redirected(STDERR, *descriptors):
             figures = run(options)
     except ModuleNotFoundError as error:
-        remedy = "pip install '/path/to/faultline[engines]'"
-        reason, code = f"--engine {options.engine}: {error.name} is missing: {remedy}", 2
+        reason = (
+            f"--engine {options.engine} requires {error.name}, which is not installed. "
+            "Run `pip install '/path/to/faultline[engines]'` to install it."
+        )
+        code = 2
     except (UsageError, InputError, OSError) as error:
         reason, code = str(error), 2
     except (AppError, BadInput, DamagedRun) as error:
         reason, code = str(error), 1
     except KeyboardInterrupt:
-        reason, code = "interrupted: there is no output", 130
+        reason, code = "The job was interrupted. No output was written.", 130
     else:
         for line in summary.warnings(figures):
             print(line, file=sys.stderr)

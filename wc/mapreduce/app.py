@@ -89,7 +89,7 @@ class App:
         where = printable(self.path)
         if line := _line(error, self.path):
             where += f", line {line}"
-        return AppError(f"{where}, {function} of {argument}: {text}")
+        return AppError(f"{where}: {function}() failed on {argument}. {text}")
 
 
 def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "") -> App:
@@ -102,15 +102,17 @@ def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "")
         raise AppError(f"{file}, line {line}: {_describe(error)}") from error
     defaults: dict[str, str] = getattr(module, "arguments", {})
     if unknown := sorted(arguments.keys() - defaults.keys()):
-        allowed = ", ".join(sorted(defaults)) or "none"
-        raise AppError(f"{file}: it has no argument {', '.join(unknown)}; there are: {allowed}")
+        hint = f"Valid arguments: {', '.join(sorted(defaults))}."
+        if not defaults:
+            hint = "The app takes no arguments."
+        raise AppError(f"{file} has no argument named {' or '.join(unknown)}. {hint}")
     defaults |= arguments  # in place: the app reads them there
     functions = {name: getattr(module, name, None) for name in FUNCTIONS}
     if missing := [name for name in FUNCTIONS[:2] if not callable(functions[name])]:
-        raise AppError(f"{file}: it has no function {' and no '.join(missing)}")
+        raise AppError(f"{file} must define a {'() and a '.join(missing)}() function.")
     reader = reader or getattr(module, "reader", DEFAULT_READER)
     if reader not in READERS:
-        raise AppError(f"{file}: reader {reader!r}: allowed are {', '.join(READERS)}")
+        raise AppError(f"{file}: The reader must be one of {', '.join(READERS)}, got {reader!r}.")
     return App(path, reader, {name: call for name, call in functions.items() if callable(call)})
 
 
@@ -139,11 +141,11 @@ def _execute(tree: ast.Module, path: str, module: ModuleType, flags: int = 0) ->
 def _describe(error: BaseException) -> str:
     text = ": ".join(filter(None, (type(error).__name__, str(error))))
     if isinstance(error, SystemExit):
-        return f"{text}; an app may not exit: to skip a record, return from map"
+        return f"{text.rstrip('.')}. An app must not exit. To skip a record, return from map()."
     if isinstance(error, ModuleNotFoundError):
         return (
-            f"{text} in {sys.executable}; an app is one file: copy the code of your own modules "
-            "into it"
+            f"{text} in {sys.executable}. An app must be a single file, so if this is your own "
+            "module, copy its code into the app."
         )
     return text
 

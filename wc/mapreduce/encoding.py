@@ -19,7 +19,7 @@ SHORT = 8
 SHORT_VALUE = 256
 #: Maximum size of an integer in bytes.
 LARGEST = 255
-NAMES = "str, bytes, int, float, and tuples of these"
+NAMES = "str, bytes, int, float, or tuples of these types"
 
 
 class NotEncodable(TypeError):
@@ -56,8 +56,8 @@ def plain(value: Any) -> Any:
         if isinstance(value, kind):
             return kind(value)
     raise NotEncodable(
-        f"{value!r} is of type {type(value).__name__}; allowed are {NAMES}: convert it, for "
-        "example by int(), str() or tuple()"
+        f"{value!r} is of type {type(value).__name__}, but keys and values must be {NAMES}. "
+        "Convert it first, for example with int(), str() or tuple()."
     )
 
 
@@ -73,7 +73,7 @@ def require_encodable(value: Any) -> None:
 def _integer(value: int) -> bytes:
     size = (abs(value).bit_length() + 7) // 8
     if size > LARGEST:
-        raise NotEncodable(f"an integer of {size} bytes; allowed are up to {LARGEST}")
+        raise NotEncodable(f"Integers must fit in {LARGEST} bytes, but this one needs {size}.")
     raw = abs(value).to_bytes(size, "big")
     if value < 0:
         head = [ZERO - size] if size <= SHORT else [ZERO - SHORT - 1, size ^ 0xFF]

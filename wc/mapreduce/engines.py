@@ -48,8 +48,8 @@ def processes(_: str) -> Iterator[Run]:
             yield pool.map
     except BrokenProcessPool:
         raise AppError(
-            "a task's process ended by itself: the app ended it, or no memory was left; "
-            "--engine sequential shows more"
+            "A task process exited unexpectedly. Either the app terminated it or it ran out of "
+            "memory. Run again with --engine sequential for more details."
         ) from None
 
 

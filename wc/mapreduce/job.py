@@ -118,7 +118,7 @@ class MapReduceJob:
                     raise
                 self.map(error.path.name, again=True)
         raise OSError(
-            f"map output in {self.folder} disappears repeatedly; check the shared file system"
+            f"The map output in {self.folder} keeps disappearing. Check the shared file system."
         )
 
     def _reduce(self, number: int) -> Counters:

@@ -152,7 +152,7 @@ def integer(value: Any) -> int:
     """Return a value that `combine = sum` may add up, as an int. Raises TypeError."""
     number = plain(value)
     if type(number) is not int:
-        raise TypeError(f"`combine = sum` adds up int, not {type(value).__name__}")
+        raise TypeError(f"`combine = sum` requires int values, got {type(value).__name__}.")
     return number
 
 

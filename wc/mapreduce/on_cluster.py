@@ -31,7 +31,7 @@ def find_spec(name: str, replicas: ReplicaSet) -> tuple[str, JobSpec]:
         for spec in specs:
             if spec.name == name:
                 return replica, spec
-    raise LookupError(f"no replica that answers knows of job {name}")
+    raise LookupError(f"Job {name} was not found on any reachable replica.")
 
 
 def splits_of(job: str, replicas: ReplicaSet) -> dict[str, Split]:
@@ -47,6 +47,6 @@ def splits_of(job: str, replicas: ReplicaSet) -> dict[str, Split]:
 def _splits(job: str, origin: str, replicas: ReplicaSet) -> list[tuple[int, Split]]:
     copies = replicas.ask_all(lambda replica: replica.job(job).manifest_copy(origin)).values()
     if not (manifests := [copy for copy in copies if copy]):
-        raise LookupError(f"no replica that answers has the files of {origin} of job {job}")
+        raise LookupError(f"No reachable replica has {origin}'s manifest for job {job}.")
     manifest = manifest_file.unpack(max(manifests)[1])
     return list(manifest.splits(1, manifest.total))

@@ -59,14 +59,16 @@ def require_possible(output: str) -> None:
     else:
         exists = os.path.lexists(output)
     if exists:
-        raise FileExistsError(f"{name}: exists; choose another, or remove it")
+        raise FileExistsError(f"{name} already exists. Remove it or choose a different path.")
     if not storage.is_url(output):
         folder = Path(output).absolute().parent
         try:
             folder.mkdir(parents=True, exist_ok=True)
             TemporaryDirectory(dir=folder.resolve()).cleanup()
         except OSError as error:
-            raise OSError(f"{name}: {printable(str(folder))}: {error.strerror}") from None
+            raise OSError(
+                f"Cannot create {name} in {printable(str(folder))}: {error.strerror}."
+            ) from None
 
 
 def publish(folder: Path, output: str) -> None:

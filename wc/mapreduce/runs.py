@@ -43,7 +43,7 @@ class DamagedRun(BaseException):
         super().__init__(path)
 
     def __str__(self) -> str:
-        return f"{self.path} is lost or damaged"
+        return f"{self.path} is missing or corrupt."
 
 
 def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
@@ -92,7 +92,7 @@ def _read(file: BinaryIO) -> bytes:
     size, checksum = HEAD.unpack(file.read(HEAD.size))
     content = file.read(size)
     if zlib.crc32(content) != checksum:
-        raise ValueError("wrong checksum")
+        raise ValueError("The block's checksum does not match.")
     return content
 
 

@@ -32,25 +32,30 @@ def figures(
     }
 
 
+def _plural(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
+
+
 def line(figures: Mapping[str, Any]) -> str:
     return (
-        f"{figures['output']}: {figures['lines']:,} lines in {figures['seconds']:.1f} s, by "
-        f"{figures['maps']} map and {figures['reduces']} reduce tasks"
+        f"{figures['output']}: {_plural(figures['lines'], 'line')} in {figures['seconds']:.1f} s "
+        f"({_plural(figures['maps'], 'map task')}, {_plural(figures['reduces'], 'reduce task')})"
     )
 
 
 def warnings(figures: Mapping[str, Any]) -> Iterator[str]:
     for reason in figures["skipped"]:
-        yield f"left out: {reason}"
+        yield f"Skipped a bad record. {reason}"
     if figures["slowest"]:
         name, seconds, median_seconds = figures["slowest"]
         if seconds > max(SLOW_SECONDS, SLOW * median_seconds):
             yield (
-                f"{name} took {seconds:.1f} s, the median reduce task {median_seconds:.1f} s: some "
-                "of its keys have many values; add a combine function, or use other keys"
+                f"Reduce task {name} took {seconds:.1f} s, while the median was "
+                f"{median_seconds:.1f} s. Some of its keys probably have many values. Add a "
+                "combine function or choose keys that are more evenly distributed."
             )
     for name in figures["differ"]:
         yield (
-            f"task {name} ran twice, with different results: the app is not deterministic, "
-            "and the output is one of several possible ones"
+            f"Task {name} ran twice and produced different results. The app is not deterministic, "
+            "so its output may vary from run to run."
         )

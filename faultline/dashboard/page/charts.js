@@ -1,10 +1,10 @@
 "use strict";
-// The charts, and the workers' lanes. Times are seconds since the epoch.
+// Charts and worker activity lanes. All times are in seconds since the epoch.
 
 const LANE_SECONDS = 15;
 const date = (seconds) => new Date(seconds * 1000);
 
-// Return a worker's lane: its faults as bands, and a bar for each batch that it counted.
+// Build a worker's activity lane, with a band for each fault and a bar for each batch of splits.
 function lane(name, status) {
   const made = make("div", "", "lane");
   const bar = (from, to, title) => {
@@ -19,7 +19,8 @@ function lane(name, status) {
     bar(band.began, band.ended ?? status.at, band.text).style.background = band.colour + opacity;
   }
   for (const [from, to, splits] of status.lanes[name] ?? []) {
-    bar(from, to, `splits: ${splits}, in ${Math.round(1000 * (to - from))} ms`).className = "batch";
+    const title = `${plural(splits, "split")} in ${Math.round(1000 * (to - from))} ms`;
+    bar(from, to, title).className = "batch";
   }
   return made;
 }
@@ -41,7 +42,7 @@ function draw(id, series, shapes) {
 }
 
 function showCharts(allPoints, status) {
-  if (!window.Plotly) return; // it has megabytes, and loads while the rest of the page works
+  if (!window.Plotly) return; // Plotly is several megabytes, so it may still be loading.
   const points = allPoints.filter((one) => one.job === status.figures.job);
   const x = points.map((one) => date(one.at));
   const bands = status.bands.filter((band) => (band.ended ?? status.at) >= points[0].at);

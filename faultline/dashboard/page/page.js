@@ -1,9 +1,11 @@
 "use strict";
-// Text from hosts is only ever set as text, never as markup.
+// Data from hosts is always inserted as plain text, never as HTML.
 
 const token = new URLSearchParams(location.search).get("token");
 const program = document.documentElement.dataset.program;
 const element = (id) => document.getElementById(id);
+const plural = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
 const points = [];
 const FAULT_SECONDS = 60;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
@@ -23,7 +25,7 @@ function button(text, run) {
   return made;
 }
 
-// Show on a button the command that it runs.
+// Label a button with the command it runs.
 function label(node) {
   if (!node.querySelector("code")) node.append(make("code", `${program} ${node.dataset.run}`));
 }
@@ -35,7 +37,7 @@ function note(text) {
 async function run(command, pressed) {
   pressed.disabled = true;
   note(`${program} ${command}`);
-  // The latest answer stands beside its button; all are kept under Commands.
+  // Show the latest output next to its button. The Commands panel keeps the full history.
   document.querySelector("output")?.remove();
   const beside = make("output", "running");
   pressed.after(beside);
@@ -55,7 +57,7 @@ async function run(command, pressed) {
     const {code, text} = await answer.json();
     tell(`${text.trim()}${code ? ` (exit code ${code})` : ""}`, code);
   } catch (error) {
-    tell(`not run: ${error.message}`, true);
+    tell(`Cannot run the command: ${error.message}`, true);
   }
   pressed.disabled = false;
 }
@@ -68,23 +70,27 @@ document.addEventListener("click", (event) => {
 element("start").addEventListener("submit", (event) => {
   event.preventDefault();
   const pattern = new FormData(event.target).get("input").replaceAll("'", "'\\''");
-  run(`start-job ${pattern && `--input '${pattern}' `}--no-wait`, event.submitter);
+  run(pattern ? `start-job --input '${pattern}' --no-wait` : "start-job --no-wait", event.submitter);
 });
 
 function showHelp(status) {
   const reasons = Object.entries(status.hosts).filter(([, host]) => host.error);
   const help = element("help");
   help.hidden = !reasons.length;
-  help.textContent = reasons.map(([name, host]) => `${name} ${host.error}`).join("; ");
+  help.replaceChildren(...reasons.flatMap(([name, host]) => [`${name}: ${host.error}`, make("br")]));
 }
 
 function showJob(job) {
   const line = element("job");
-  const total = job?.total == null ? "" : `/${job.total}`;
-  const waits = job?.needs_repair ? "; needs read-repair" : "";
-  line.textContent =
-    job ? `${job.name}: ${job.headline}, ${job.applied}${total} splits${waits}` : "no job yet";
-  line.title = (job?.waits_for ?? []).map((reason) => `waits for ${reason}`).join("\n");
+  if (job) {
+    const splits =
+      job.total == null ? plural(job.applied, "split") : `${job.applied}/${job.total} splits`;
+    const repair = job.needs_repair ? ", needs read-repair" : "";
+    line.textContent = `${job.name}: ${job.headline}, ${splits}${repair}`;
+  } else {
+    line.textContent = "no jobs yet";
+  }
+  line.title = (job?.waits_for ?? []).map((reason) => `waiting for ${reason}`).join("\n");
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }
@@ -96,24 +102,25 @@ function tableRow(cell, contents, kind = "") {
 }
 
 function showWords(top) {
+  const shown = (word) => (word === "" ? "(empty word)" : word.slice(0, 60));
   const rows = (top?.words ?? []).map(
-    ([word, count]) => tableRow("td", [count.toLocaleString("en"), word.slice(0, 60)]));
-  if (rows.length) rows.unshift(make("caption", `most frequent words, on ${top.host}`));
+    ([word, count]) => tableRow("td", [count.toLocaleString("en"), shown(word)]));
+  if (rows.length) rows.unshift(make("caption", `most frequent words on ${top.host}`));
   element("top").replaceChildren(...rows);
 }
 
 function showWorkers(status) {
   const figure = (value, unit, per = 1, digits = 0) =>
-    value === null ? "-" : `${(value / per).toFixed(digits)} ${unit}`;
+    value === null ? "-" : `${(value / per).toFixed(digits)}${unit}`;
   const rows = status.workers.map((one) => {
     const name = `${one.host} ${one.name}`;
     return tableRow("td", [
-      name, one.splits ?? "?", figure(one.speed, "MB/s", 1e6, 1), figure(one.cpu, "%"),
-      figure(one.memory, "MB", 1e6), one.faults.join("; "), lane(name, status),
+      name, one.splits ?? "?", figure(one.speed, " MB/s", 1e6, 1), figure(one.cpu, "%"),
+      figure(one.memory, " MB", 1e6), one.faults.join("; "), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
-  const titles = ["worker", "splits", "counts at", "CPU", "memory", "fault"];
-  const heading = tableRow("th", [...titles, `counting, in the last ${LANE_SECONDS} s`]);
+  const titles = ["worker", "splits", "throughput", "CPU", "memory", "fault"];
+  const heading = tableRow("th", [...titles, `activity in the last ${LANE_SECONDS} s`]);
   element("workers").replaceChildren(heading, ...rows);
 }
 
@@ -139,7 +146,7 @@ function showLinks(status) {
     draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
       const cuts = counts(status) ? `--links ${from}:${to}` : `--one-way ${from}:${to},${to}:${from}`;
-      const made = button(`cut ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
+      const made = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
       made.dataset.link = `${from}:${to}`;
       label(made);
       links.append(made);
@@ -154,7 +161,7 @@ function showLinks(status) {
 
 function showFaults(faults) {
   const rows = faults.map((one) => {
-    const left = one.stale ? "left over" : `${Math.round(one.seconds_left)} s left`;
+    const left = one.stale ? "stale" : `${Math.round(one.seconds_left)} s left`;
     const whose = one.id === one.target ? one.host : `${one.host} ${one.target}`;
     return make("li", `${whose}: ${one.text}, ${left}`);
   });
@@ -164,7 +171,7 @@ function showFaults(faults) {
 function hostCard(name) {
   const card = make("div", "", "host");
   card.id = `host-${name}`;
-  const cut = button("cut it off", `partition --isolate ${name} --for ${FAULT_SECONDS}`);
+  const cut = button("isolate", `partition --isolate ${name} --for ${FAULT_SECONDS}`);
   label(cut);
   card.append(make("h2", name), cut, faultButtons(HOST_FAULTS, `--host ${name}`));
   card.append(make("p", "", "replica"), make("div", "", "processes"));
@@ -174,7 +181,7 @@ function hostCard(name) {
 function faultButtons(kinds, target) {
   const buttons = make("div", "", "buttons");
   for (const [begin, kind] of kinds) {
-    const words = [begin, target, kind.options, kind.lasts && `--for ${FAULT_SECONDS}`];
+    const words = [begin, target, kind.options, kind.lasts ? `--for ${FAULT_SECONDS}` : ""];
     buttons.append(button(begin, words.filter(Boolean).join(" ")));
     if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
   }
@@ -182,7 +189,7 @@ function faultButtons(kinds, target) {
   return buttons;
 }
 
-// A fault's button gives way to the one that ends it.
+// While a fault is active, show the button that heals it instead of the one that injects it.
 function showButtons(parent, kinds, faults) {
   for (const [begin, kind] of kinds.filter(([, kind]) => kind.ends)) {
     const isInForce = faults.some((fault) => kind.names.includes(fault.fault));
@@ -200,11 +207,12 @@ function processRow(host, name, open) {
 }
 
 function showProcess(row, one, faults) {
-  const again = one.restarts ? `, started again ${one.restarts} times` : "";
+  const restarts = one.restarts ? `, restarted ${times(one.restarts)}` : "";
   const running = one.state === "RUNNING";
-  const texts = running ? [`runs ${one.uptime}`, ...faults.map((fault) => fault.text)] : [one.state];
+  const texts =
+    running ? [`running for ${one.uptime}`, ...faults.map((fault) => fault.text)] : [one.state];
   const summary = row.querySelector("summary");
-  summary.textContent = `${one.name}: ${texts.join(", ")}${again}`;
+  summary.textContent = `${one.name}: ${texts.join(", ")}${restarts}`;
   summary.className = running && !faults.length ? "" : "bad";
   showButtons(row, PROCESS_FAULTS, faults);
 }
@@ -218,8 +226,8 @@ function showHost(name, status) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
     about.textContent = replica.reachable
-      ? `replica: ${replica.applied} splits${missing}, digest ${replica.short_digest}${memory}`
-      : `replica: no answer (${replica.error})`;
+      ? `replica: ${plural(replica.applied, "split")}${missing}, digest ${replica.short_digest}${memory}`
+      : `replica unreachable: ${replica.error}`;
     about.className = `replica ${replica.reachable ? "" : "bad"}`;
   }
   const rows = card.querySelector(".processes");
@@ -233,19 +241,19 @@ function showHost(name, status) {
   }
 }
 
-// A cluster without replicas has only the user's own programs.
+// A cluster without replicas runs only the user's programs, not the word count.
 function counts(status) {
   return Object.keys(status.replicas).length > 0;
 }
 
 function showState(status) {
-  const equal = status.converged ? "all replicas hold the same" : "the replicas differ";
-  const same = status.in_step ? "the replicas are in step" : equal;
+  const equal = status.converged ? "all replicas are identical" : "the replicas differ";
+  const same = status.in_step ? "the replicas are in sync" : equal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
   const good = counts(status) ? status.converged || status.in_step : runs;
-  const own = runs ? "all programs run" : "some programs do not run";
+  const own = runs ? "all programs are running" : "some programs are not running";
   element("state").textContent = counts(status) ? same : own;
   element("state").className = good ? "good" : "bad";
 }
@@ -272,6 +280,6 @@ const events = new EventSource(`events?token=${encodeURIComponent(token)}`);
 events.addEventListener("points", (event) => points.splice(0, points.length, ...JSON.parse(event.data)));
 events.onmessage = (event) => show(JSON.parse(event.data));
 events.onerror = () => {
-  element("state").textContent = "the dashboard does not answer; trying again";
+  element("state").textContent = "connection lost, reconnecting";
   element("state").className = "bad";
 };
