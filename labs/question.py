@@ -1,4 +1,4 @@
-"""A question of your own, answered by running it: fab experiment labs/question.py --quick"""
+"""An example of a custom experiment. Run it with `fab experiment labs/question.py --quick`."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from faultline.experiments.theory import HIGHER
 
 @experiment(yes="higher")
 def paused_host(lab: LabCluster) -> Arms:
-    """Does a job take longer if the workers of one host stand still for five seconds?"""
+    """Does a job take longer if one host's workers are paused for five seconds?"""
     text = lab.long_text()
-    why = "The other hosts take over the splits. But a third of the workers is missing meanwhile."
+    why = "The other hosts take over the splits, but the pause idles a third of the workers."
     lab.explain(why, {"one host": HIGHER})
 
     def count(*faults: str) -> float:

@@ -121,7 +121,7 @@ class Bed:
             if named:
                 self.tell(f"[{table}] {', '.join(named)}")
         if slow:
-            self.tell(f"Each worker may use {SLOW} % of a core")
+            self.tell(f"each worker limited to {SLOW}% of a core")
         if settings != self._provisioned:
             tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
             with self.meter.paused():

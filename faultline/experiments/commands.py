@@ -58,7 +58,7 @@ def experiments() -> Outcome[Questions]:
     declared, lines = all_experiments().values(), []
     for lab, of_lab in groupby(declared, key=lambda item: item.lab):
         lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
-    lines.append("\nrun one: fab experiment NAME --quick; all: fab report --quick")
+    lines.append("\nRun one with `fab experiment NAME --quick`, or all with `fab report --quick`.")
     rows = [{"name": item.name, "lab": item.lab, "question": item.question} for item in declared]
     return Outcome(Questions(experiments=rows), lines)
 
@@ -69,9 +69,12 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, A
     for error in failed.values():
         raise error
     _write_page(plan.folder)
-    files = f"for a report: {plan.folder}/report.html, report.md, {selected.name}.png, .svg, .json"
+    files = (
+        f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
+        ".json."
+    )
     lines = [*_told(results[0]), files]
-    return Outcome(as_dict(results[0]), lines, "; ".join(results[0].wrong))
+    return Outcome(as_dict(results[0]), lines, " ".join(results[0].wrong))
 
 
 def _told(result: Result) -> list[str]:
@@ -85,14 +88,17 @@ def _select(name: str) -> Experiment:
         experiment = own.load(name)
         if experiment.name in declared:
             raise UsageError(
-                f"{name}: {experiment.name} is an experiment of the labs: rename yours"
+                f"{name}: A built-in experiment is already named {experiment.name}. Rename your "
+                "function."
             )
         return experiment
     name = FORMER.get(name, name)
     if name not in declared:
         similar = difflib.get_close_matches(name, declared, 2)
-        hint = f"; did you mean {' or '.join(similar)}?" if similar else "; see: fab experiments"
-        raise UsageError(f"{name or 'no name'}: no such experiment{hint}")
+        hint = "Run `fab experiments` to list the available ones."
+        if similar:
+            hint = f"Did you mean {' or '.join(similar)}?"
+        raise UsageError(f"There is no experiment named {name!r}. {hint}")
     return declared[name]
 
 
@@ -100,14 +106,14 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
     results, failed = _run(list(all_experiments().values()), plan, listener, again=False)
     _write_page(plan.folder)
     for name, error in failed.items():
-        listener.warn(f"{name}: not measured: {error}")
+        listener.warn(f"The {name} experiment failed: {error}")
     if failed:
-        listener.warn("the same command tries these again")
+        listener.warn("Run the same command again to retry the failed experiments.")
     page = f"{plan.folder}/report.html"
     lines = ["\n  ".join(_told(result)) for result in results]
-    lines.append(f"the page: {page}; as Markdown: {plan.folder}/report.md")
+    lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
     facts = Report(page=page, results=[as_dict(result) for result in results])
-    wrong = "; ".join(reason for result in results for reason in result.wrong)
+    wrong = " ".join(reason for result in results for reason in result.wrong)
     return Outcome(facts, lines, wrong, reasons(failed))
 
 

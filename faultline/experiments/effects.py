@@ -44,12 +44,12 @@ def effect(fault: Fault, run: Run, workers: int) -> str:
     kind = KINDS[fault.kind]
     if kind.strikes:
         died = _died(fault, events)
-        text = f"{died} of {plural(len(fault.targets), 'worker')} died there"
+        text = f"{died} of {plural(len(fault.targets), 'worker')} crashed"
         return f"{fault.kind}: {text}" if died else ""
     left = min(_left(kind, target, events) for target in fault.targets)
     inputs = plural(run.facts["inputs"], UNITS[run.facts["kind"]])
     idle = workers if kind.program == "worker" else 0
-    return f"{fault.kind}: {left:,} of {inputs} were left" if left > idle else ""
+    return f"{fault.kind}: {left:,} of {inputs} remaining" if left > idle else ""
 
 
 def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:

@@ -8,6 +8,9 @@ from dataclasses import dataclass, field, fields
 from math import ceil, comb, inf
 from typing import Any, Literal, NamedTuple, Self, TypedDict
 
+from faultline.experiments.labels import UNITS, arm_name
+from provision.reporting.formats import format_list, plural, sentence
+
 Yes = Literal["higher", "lower", "right"]
 #: Wanted confidence level of an interval. Fewer than six runs cannot reach it.
 CONFIDENCE = 0.95
@@ -94,6 +97,15 @@ class Result:
         """True if disturbed runs forbid an answer. Counts are right or wrong on any machine."""
         return self.yes != "right" and bool(self.disturbed)
 
+    @property
+    def unit_name(self) -> str:
+        """The unit as it is displayed in reports."""
+        return UNITS.get(self.unit, self.unit)
+
+    def arm_name(self, label: str) -> str:
+        """Return an arm's label as it is displayed in reports."""
+        return arm_name(self.name, label)
+
     def counts(self, label: str) -> bool:
         """Return True if all results of an arm count."""
         return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
@@ -170,20 +182,21 @@ def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "n
 def answer(result: Result) -> str:
     """Answer with yes or no, each arm's median, and if all counts were right."""
     if not result.done:
-        return "nothing was measured yet"
-    parts = [f"{result.done} runs so far."]
+        return "Nothing has been measured yet."
+    parts = [f"Completed {plural(result.done, 'run')} so far."]
     if result.complete:
         parts = [conclusion(result), _certainty(result)]
     medians = (
-        f"{label} {format_number(statistics.median(values))}"
+        f'{format_number(statistics.median(values))} for "{result.arm_name(label)}"'
         for label, values in result.figures.items()
         if values
     )
-    parts.append(f"{result.unit[0].upper()}{result.unit[1:]}: {'; '.join(medians)}.")
+    heading = "Results" if result.runs == 1 else "Median results"
+    parts.append(f"{heading} ({result.unit_name}): {format_list(medians)}.")
     if result.disturbed and not result.is_withheld:
-        parts.append(f"Do not compare these figures: {_busy(result)}.")
+        parts.append(f"These measurements are not comparable, because {_busy(result)}.")
     if result.yes != "right" and result.compared:
-        parts.append(f"Every word was compared with a serial count: {correctness(result)}.")
+        parts.append(f"Every word was checked against a serial count, and {correctness(result)}")
     return " ".join(filter(None, parts))
 
 
@@ -191,24 +204,23 @@ def conclusion(result: Result) -> str:
     """Answer the question, arm by arm where they differ. "" if a result has no such question."""
     if result.yes == "right":
         if not result.compared:
-            return "No answer: no counts were compared."
+            return "No answer: the experiment did not verify any counts."
         word = {"yes": "Yes", "no": "No", "not clear": "No answer"}[verdict_of_counts(result)]
-        return f"{word}: {correctness(result)}."
+        return f"{word}: {correctness(result)}"
     if result.is_withheld:
         return (
-            f"No answer: {_busy(result)}. Stop other programs or wait for them, then type the"
-            " command again: it measures these runs again. Do not compare the figures until then."
+            f"No answer: {_busy(result)}. Once the machine is idle, run the command again to repeat"
+            " the affected runs. Until then, the measurements are not comparable."
         )
     comparisons = compare(result) if result.yes else []
-    many = len(set(result.base.values())) > 1
     texts = []
     for found in ("yes", "no", "not clear"):
+        matching = [item for item in comparisons if item.found == found]
         if arms := [
-            _ratio_text(item, result.unit, with_base=many)
-            for item in comparisons
-            if item.found == found
+            _ratio_text(result, item, with_base=at == 0 or item.base != matching[at - 1].base)
+            for at, item in enumerate(matching)
         ]:
-            texts.append(f"{found.capitalize()}: {'; '.join(arms)}.")
+            texts.append(f"{found.capitalize()}: {format_list(arms)}.")
     return " ".join(texts) or ("No answer." if result.yes else "")
 
 
@@ -221,9 +233,9 @@ def verdict_of_counts(result: Result) -> Literal["yes", "no", "not clear"]:
 
 def _busy(result: Result) -> str:
     return (
-        f"the machine was busy in {len(result.disturbed)} of {result.done} runs, in which others"
-        f" took up to {format_share(max(result.shares))} of the processors"
-        f" ({format_share(BUSY)} are allowed)"
+        f"the machine was busy during {len(result.disturbed)} of {plural(result.done, 'run')}."
+        f" Other programs used up to {format_share(max(result.shares))} of the CPU"
+        f" (the limit is {format_share(BUSY)})"
     )
 
 
@@ -232,12 +244,18 @@ def manner(unit: str) -> str:
     return "long" if unit.startswith("seconds") else "high"
 
 
-def _ratio_text(item: Comparison, unit: str, *, with_base: bool) -> str:
+def _ratio_text(result: Result, item: Comparison, *, with_base: bool) -> str:
+    arm, base = result.arm_name(item.label), result.arm_name(item.base)
     if item.ratio == inf:
-        return f"{item.label}, not 0 like {item.base}"
-    text = f"{item.label}, {format_ratio(item.ratio)} times as {manner(unit)}"
+        return f'the result was 0 for "{base}" but not for "{arm}"'
+    if manner(result.unit) == "long":
+        text = f'"{arm}" took {format_ratio(item.ratio)} times as long'
+        baseline = f' as "{base}"'
+    else:
+        text = f'the result for "{arm}" was {format_ratio(item.ratio)} times as high'
+        baseline = f' as for "{base}"'
     if with_base:
-        text += f" as {item.base}"
+        text += baseline
     if item.interval.level:
         low, high, _ = item.interval
         text += f" ({format_ratio(low)} to {format_ratio(high)})"
@@ -249,16 +267,18 @@ def _certainty(result: Result) -> str:
         return ""
     number = min(map(len, filter(None, result.figures.values())))
     if number == 1:
-        return "One run, no interval."
+        return "Each arm ran only once, so there is no confidence interval."
     level = min(item.interval.level for item in comparisons)
-    return f"Brackets hold the true ratio with {100 * level:.0f} % certainty, by {number} runs."
+    return f"The ranges are {level:.0%} confidence intervals, based on {number} runs."
 
 
 def correctness(result: Result) -> str:
     if result.wrong:
         count = result.done - len(result.wrong)
-        return f"only {count} of {result.done} results count: {'; '.join(result.wrong)}"
-    return "the one result was right" if result.done == 1 else f"all {result.done} were right"
+        problems = " ".join(map(sentence, result.wrong))
+        return f"only {count} of {plural(result.done, 'run')} gave a valid result. {problems}"
+    runs = {1: "the only run", 2: "both runs"}.get(result.done, f"all {result.done} runs")
+    return f"the counts were correct in {runs}."
 
 
 def format_ratio(value: float) -> str:
@@ -267,7 +287,7 @@ def format_ratio(value: float) -> str:
 
 def format_share(share: float) -> str:
     """Format a share as percent, rounded up: one above BUSY must not look like it."""
-    return f"{ceil(round(100 * share, 1))} %"
+    return f"{ceil(round(100 * share, 1))}%"
 
 
 def format_number(value: float) -> str:

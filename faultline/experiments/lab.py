@@ -70,7 +70,7 @@ class LabCluster(Bed):
 
         A count that was wrong is no reason to begin again.
         """
-        reason = f"the work ended before this fault: fab {fault}"
+        reason = f"The job finished before `fab {fault}` could affect it."
         if self.scale < MOST_SCALE and not self.wrong:
             raise FaultMissed(reason)
         self.wrong.append(f"{UNKNOWN}: {reason}")
@@ -169,7 +169,7 @@ class LabCluster(Bed):
         ``faults`` run once it has begun.
         """
         name, length = self.new_name(), self.pick(6, 12) * self.scale
-        self.tell(f"A stream of {rate:g} files a second for {length:g} s")
+        self.tell(f"a stream of {rate:g} files per second for {length:g} s")
         pattern = self.text(0.2, (1,) * 200)
         words = ["stream", "--input", pattern, "--loop", "--rate", str(rate), "--name", name]
         words += ["--duration", str(length), "--top", "0", *options]
@@ -216,7 +216,7 @@ class LabCluster(Bed):
         seconds = time.monotonic() - began
         self.compared = True
         if self._printed.setdefault(pattern, printed) != printed:
-            self.wrong.append(f"{name} prints other counts than the first program")
+            self.wrong.append(f"The counts printed by {name} differ from those of the first run.")
         return seconds
 
     def commit_ms(self, name: str) -> float:

@@ -48,13 +48,15 @@ def experiment(
     "right", whatever they are. Raises ValueError.
     """
     if yes not in get_args(Yes):
-        raise ValueError(f"yes={yes!r}: allowed are {', '.join(get_args(Yes))}")
+        raise ValueError(
+            f"The yes argument must be one of {', '.join(get_args(Yes))}, got {yes!r}."
+        )
 
     def declare(arms: Callable[[LabCluster], Arms]) -> Experiment:
         question = " ".join((arms.__doc__ or "").split())
         name = arms.__name__.replace("_", "-")
         if not question:
-            raise ValueError(f"{arms.__name__} has no docstring: write the question there")
+            raise ValueError(f"{arms.__name__}() needs a docstring that states the question.")
         return Experiment(name, lab, question, unit, yes, speed_up, arms)
 
     return declare

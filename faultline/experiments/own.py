@@ -17,7 +17,7 @@ from provision.user_files.text_file import read_text
 def load(path: str) -> Experiment:
     """Return the experiment that a Python file declares. Raises CommandError."""
     if not Path(path).is_file():
-        raise UsageError(f"{path}: no such file")
+        raise UsageError(f"The file {path} does not exist.")
     names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
     sys.path.insert(0, str(Path(path).absolute().parent))
     with errors_of(path):
@@ -25,8 +25,8 @@ def load(path: str) -> Experiment:
     found = declared(names)
     if len(found) != 1:
         raise UsageError(
-            f"{path}: it has {len(found)} experiments, not one: write @experiment(...) above the "
-            "function that returns the arms"
+            f"{path} must define exactly one experiment, but it defines {len(found)}. Use the "
+            "@experiment(...) decorator on the one function that returns the arms."
         )
     return replace(found[0], file=path)
 

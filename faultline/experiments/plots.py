@@ -32,8 +32,8 @@ def _bars(result: Result) -> Figure:
         values = result.figures[label]
         axes.barh(position, statistics.median(values), color=BLUE, alpha=0.75)
         axes.plot(values, [position] * len(values), "o", color=DARK, markersize=4)
-    axes.set_yticks(range(len(labels)), labels)
-    axes.set_xlabel(result.unit)
+    axes.set_yticks(range(len(labels)), [result.arm_name(label) for label in labels])
+    axes.set_xlabel(result.unit_name)
     axes.spines[["top", "right"]].set_visible(False)
     return figure
 
@@ -59,7 +59,7 @@ def _speed_up(result: Result) -> Figure:
         )
         for number, values in zip(workers, runs, strict=True):
             axes.plot([number] * len(values), values, "o", color=DARK, markersize=4)
-        axes.set(xlabel="workers p", ylabel=title, xticks=workers, ylim=(0, None))
+        axes.set(xlabel="number of workers (p)", ylabel=title, xticks=workers, ylim=(0, None))
         axes.spines[["top", "right"]].set_visible(False)
         axes.legend(frameon=False)
     return figure

@@ -21,6 +21,7 @@ from faultline.experiments.figures import (
     format_share,
 )
 from faultline.experiments.theory import explanation
+from provision.reporting.formats import format_times, plural
 from provision.reporting.output import with_program_name
 
 PAGE = """<!DOCTYPE html>
@@ -35,7 +36,7 @@ th {{ text-align: left }}
 </style></head>
 <body>{body}</body></html>
 """
-TITLE = "Questions answered by running them"
+TITLE = "Experiment results"
 #: Width of paragraphs in Markdown, characters.
 WIDTH = 115
 
@@ -63,8 +64,8 @@ def markdown(results: Sequence[Result]) -> Iterator[str]:
             yield from (f"| {' | '.join(row)} |" for row in rows)
             yield f"\n{fill(method(result), WIDTH)}\n"
             for label, picture in _timelines(result):
-                yield f"{label}, second by second:\n\n![{label}]({picture})\n"
-            yield f"Again: `{_command(result)}`\n"
+                yield f'Timeline for "{label}":\n\n![{label}]({picture})\n'
+            yield f"To reproduce this experiment, run `{_command(result)}`.\n"
 
 
 def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
@@ -82,9 +83,10 @@ def _html(folder: Path, results: Sequence[Result]) -> Iterator[str]:
             yield from (f"<tr><td>{'<td>'.join(map(escape, row))}</tr>" for row in rows)
             yield f"</table><p>{escape(method(result))}</p>"
             for label, picture in _timelines(result):
-                yield f"<p>{escape(label)}, second by second:</p>"
+                yield f'<p>Timeline for "{escape(label)}":</p>'
                 yield _image(folder / picture, label)
-            yield f"<p>Again: <code>{escape(_command(result))}</code></p>"
+            command = escape(_command(result))
+            yield f"<p>To reproduce this experiment, run <code>{command}</code>.</p>"
 
 
 def _image(path: Path, text: str) -> str:
@@ -96,19 +98,19 @@ def _image(path: Path, text: str) -> str:
 def table(result: Result) -> list[list[str]]:
     """Return a table of the result, the header first; columns that would be empty are left out."""
     ratios = {item.label: item for item in compare(result)}
-    rows = [["", result.unit, "runs", "ratio", "compared with", "others took"]]
-    rows[0].append("met by the faults of the last run")
+    rows = [["", result.unit_name, "individual runs", "ratio", "baseline", "background CPU load"]]
+    rows[0].append("faults in the last run")
     for label, values in result.figures.items():
         item = ratios.get(label)
         met = result.effects.get(label) or [[]]
         shares = result.others.get(label, [])
         rows.append(
             [
-                label,
+                result.arm_name(label),
                 format_number(statistics.median(values)),
                 ", ".join(map(format_number, values)) if len(values) > 1 else "",
                 format_ratio(item.ratio) if item else "",
-                item.base if item else "",
+                result.arm_name(item.base) if item else "",
                 ", ".join("?" if share is None else format_share(share) for share in shares),
                 "; ".join(met[-1]),
             ]
@@ -119,13 +121,12 @@ def table(result: Result) -> list[list[str]]:
 
 def method(result: Result) -> str:
     """Describe how a result was measured, as a report needs it."""
-    times = "once" if result.runs == 1 else f"{result.runs} times"
     sentences = [
-        *result.conditions,
-        f"Each arm ran {times}, in random order (seed {result.seed})",
-        "Ratios compare figures of the same round",
+        *([f"The setup was {'; '.join(result.conditions)}"] if result.conditions else []),
+        f"Each arm ran {format_times(result.runs)}, in random order (seed {result.seed})",
+        *(["Ratios compare runs from the same round"] if compare(result) else []),
         _others(result),
-        *(["Every word was compared with a serial count"] if result.compared else []),
+        *(["Every word was checked against a serial count"] if result.compared else []),
         f"Measured on {result.machine}",
     ]
     return f"Method: {'. '.join(sentences)}."
@@ -133,14 +134,17 @@ def method(result: Result) -> str:
 
 def _others(result: Result) -> str:
     if not result.shares:
-        return "Others' use of the processors was not measured"
-    repeats = f"; repeats of disturbed runs: {result.repeated}" if result.repeated else ""
-    return f"Others took up to {format_share(max(result.shares))} of the processors{repeats}"
+        return "The CPU usage of other programs was not measured"
+    text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
+    if result.repeated:
+        text += f", and {plural(result.repeated, 'run')} had to be repeated due to background load"
+    return text
 
 
 def _timelines(result: Result) -> list[tuple[str, str]]:
     """Return each arm that has a picture, with the picture's file name."""
-    return [(arm, result.timelines[arm]) for arm in result.figures if arm in result.timelines]
+    arms = [arm for arm in result.figures if arm in result.timelines]
+    return [(result.arm_name(arm), result.timelines[arm]) for arm in arms]
 
 
 def _command(result: Result) -> str:

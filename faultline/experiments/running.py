@@ -24,11 +24,12 @@ import psutil
 
 from faultline.experiments.figures import BUSY, Result, answer, format_share
 from faultline.experiments.lab import FaultMissed, LabCluster
+from faultline.experiments.labels import is_older_wording
 from faultline.experiments.model import Experiment, Measure, groups
 from faultline.experiments.others import Meter
 from faultline.experiments.theory import agrees, explanation
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_duration, format_size
+from provision.reporting.formats import format_duration, format_size, sentence
 from provision.user_files import user_file
 
 #: One command repeats a disturbed run at most so often.
@@ -49,7 +50,9 @@ def stored(folder: Path, name: str) -> Result | None:
 
 def answers(result: Result, experiment: Experiment) -> bool:
     """Return if a stored result is for the question as it is asked now."""
-    return (result.question, result.yes) == (experiment.question, experiment.yes)
+    return result.yes == experiment.yes and (
+        result.question == experiment.question or is_older_wording(result.name, result.question)
+    )
 
 
 def run(
@@ -80,7 +83,10 @@ def run(
         compared = groups(experiment.arms(lab))
         arms = {label: measure for group in compared for label, measure in group.items()}
         if len(arms) < 2:
-            raise UsageError(f"{experiment.name}: it has {len(arms)} arms; two can be compared")
+            raise UsageError(
+                f"The {experiment.name} experiment needs at least two arms to compare, but it has "
+                f"{len(arms)}."
+            )
         result.base = {label: next(iter(group)) for group in compared for label in group}
         result.figures = {label: result.figures.get(label, []) for label in arms}
         result.others = {
@@ -90,7 +96,7 @@ def run(
         try:
             _measure_until_quiet(result, arms, lab, folder, show)
         except FaultMissed as missed:
-            show(f"{experiment.name}: {missed}; again with more work")
+            show(f"{experiment.name}: {missed} Retrying with more input.")
             scale = 2 * result.scale
             result = _new(experiment, lab.quick, seed, runs)
             result.scale = scale
@@ -122,7 +128,7 @@ def _measure_until_quiet(
     for _ in range(REPEATS):
         if not _is_worth_repeating(result):
             return
-        show(f"{result.name}: others disturbed a run; waiting for a quiet machine")
+        show(f"{result.name}: waiting for background load to drop before repeating a run")
         if not _becomes_quiet(lab.meter, patience):
             return
         _measure(result, arms, lab, folder, show)
@@ -158,12 +164,13 @@ def _measure(
         if number >= len(result.figures[label]) or (number, label) in again
     ]
     for done, (number, label) in enumerate(order):
-        text = f"{result.name}: run {number + 1} of {result.runs}{' again' * bool(again)}: {label}"
+        action = "repeating run" if again else "run"
+        text = f"{result.name}: {action} {number + 1} of {result.runs} ({result.arm_name(label)})"
         if done:
             seconds_each = (time.monotonic() - began) / done
             text += f", about {format_duration(seconds_each * (len(order) - done))} left"
             if lab.meter.share > BUSY:
-                text += f"; others took {format_share(lab.meter.share)} of the processors"
+                text += f", {format_share(lab.meter.share)} background load"
         show(text)
         lab.effects.clear()
         lab.compared = False
@@ -173,11 +180,12 @@ def _measure(
         result.figures[label][place] = [figure]
         result.others[label][place] = [lab.meter.share]
         result.effects.setdefault(label, [])[place] = [[*lab.effects]]
-        result.repeated += bool(again)
+        if again:
+            result.repeated += 1
         result.compared |= lab.compared
         result.conditions += (text for text in lab.conditions if text not in result.conditions)
         if lab.wrong:
-            result.wrong.append(f"{label}: {'; '.join(lab.wrong)}")
+            result.wrong.append(f"{label}: {' '.join(map(sentence, lab.wrong))}")
             lab.wrong.clear()
         if lab.timeline:
             picture = f"{result.name}-{list(arms).index(label) + 1}.png"
@@ -195,7 +203,8 @@ def _add_theory(result: Result, lab: LabCluster) -> None:
     expected = lab.expected(medians) if callable(lab.expected) else lab.expected
     if unknown := expected.keys() - medians.keys():
         raise UsageError(
-            f"{result.name}: explain names {min(unknown)!r}; the arms are {', '.join(medians)}"
+            f"{result.name}: explain() refers to an unknown arm, {min(unknown)!r}. The arms are "
+            f"{', '.join(medians)}."
         )
     result.why, result.expected = lab.why, dict(expected)
 
@@ -232,7 +241,8 @@ def machine() -> str:
     model = re.search(r"model name\s*: (.+)", Path("/proc/cpuinfo").read_text())
     kernel = platform.release().partition("-")[0]
     return (
-        f"{date.today()}, {os.cpu_count()} cores ({model[1] if model else platform.machine()}), "
+        f"{date.today()} with {os.cpu_count()} cores "
+        f"({model[1] if model else platform.machine()}), "
         f"{format_size(psutil.virtual_memory().total)} of memory, Linux {kernel}, "
         f"Python {platform.python_version()}"
     )

@@ -18,6 +18,7 @@ from faultline.experiments.figures import (
     manner,
     verdict_of_counts,
 )
+from provision.reporting.formats import format_list
 
 #: The part by which a measurement may miss what theory expects.
 TOLERANCE = 0.1
@@ -96,35 +97,48 @@ def explanation(result: Result) -> str:
     """Explain an answer. The theory is given as the reason only if the measurement agrees."""
     if not result.why or not result.complete:
         return ""
-    parts = [f"{label}, {_bounds(result, one)}" for label, one in result.expected.items()]
+    verb = "take" if manner(result.unit) == "long" else "be"
+    parts = [
+        f"{_subject(result, label)} should {verb} {_bounds(result, expected)}"
+        for label, expected in result.expected.items()
+    ]
     if result.yes == "right":
-        parts.insert(0, "exact counts in every run")
+        parts.insert(0, "the counts should be exact in every run")
     if not parts:
         return f"In theory: {result.why}"
-    theory = f"{result.why} Theory expects: {'; '.join(parts)}."
+    theory = f"{result.why} By this reasoning, {format_list(parts)}."
     agreed = agrees(result)
     if agreed is None:
-        return f"In theory: {theory} These runs neither confirm nor refute that."
+        return f"In theory: {theory} These runs neither confirm nor refute the prediction."
     if agreed:
         has_values = any(one["kind"] in ("ratio", "figure") for one in result.expected.values())
-        within = f", within {100 * TOLERANCE:.0f} %" if has_values else ""
-        return f"Why: {theory} The measurement agrees{within}."
+        within = f" to within {TOLERANCE:.0%}" if has_values else ""
+        return f"Why: {theory} The measurements agree{within}."
     against = [
-        f"{label}, measured {_quantity(result, result.expected[label], check.measured)}"
+        f"{_subject(result, label)} {'took' if verb == 'take' else 'was'} "
+        f"{_quantity(result, result.expected[label], check.measured)}"
         for label, check in checks(result).items()
         if check.agrees == "no"
     ]
-    chance = " One run may differ by chance." if against and result.runs == 1 else ""
-    return (
-        f"The measurement disagrees with theory: {'; '.join(against) or 'counts were wrong'}."
-        f"{chance} This theory does not explain it: {theory}"
+    chance = (
+        " With only one run, this may be due to chance." if against and result.runs == 1 else ""
     )
+    observed = format_list(against) or "the counts were wrong"
+    return (
+        f"The measurement disagrees with theory: {observed}.{chance} "
+        f"The theory was as follows. {theory}"
+    )
+
+
+def _subject(result: Result, label: str) -> str:
+    arm = f'"{result.arm_name(label)}"'
+    return arm if manner(result.unit) == "long" else f"the result for {arm}"
 
 
 def _bounds(result: Result, expected: Expected) -> str:
     low, high = expected["low"], expected["high"]
     if low is None and high is None:
-        times = {"higher": "longer", "lower": "shorter"} if manner(result.unit) == "long" else {}
+        times = {"higher": "longer", "lower": "less time"} if manner(result.unit) == "long" else {}
         return times.get(expected["kind"], expected["kind"])
     if low is None or high is None:
         word = "at most" if low is None else "at least"

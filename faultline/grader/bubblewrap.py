@@ -47,7 +47,8 @@ def run(
 ) -> Outcome:
     """Run a submission in a host of its own; ``data`` is a folder. Raises CommandError."""
     if not shutil.which("bwrap"):
-        raise SandboxUnavailable(f"there is no bwrap: {system_programs.remedy_here(['bwrap'])}")
+        remedy = system_programs.remedy_here(["bwrap"])
+        raise SandboxUnavailable(f"The sandbox requires bwrap, which is not installed. {remedy}")
     surroundings = surroundings or prepare()
     seconds = task.seconds + GRACE_SECONDS
     command = _host(submission, data, task, surroundings)
@@ -65,13 +66,15 @@ def run(
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return Outcome(f"its host did not answer for {seconds:g} s", seconds, grader_failed=True)
+        reason = f"The sandbox did not respond within {seconds:g} s."
+        return Outcome(reason, seconds, grader_failed=True)
     began, _, outcome = done.stdout.partition("\n")
     if not began:
-        raise SandboxUnavailable(f"no host for {submission}: {done.stderr.strip()[-1000:]}")
+        reason = done.stderr.strip()[-1000:]
+        raise SandboxUnavailable(f"Cannot create a sandbox for {submission}: {reason}")
     if not outcome:
         reason = done.stderr.strip()[-1000:] or f"exit code {done.returncode}"
-        return Outcome(f"its host ended too early: {reason}", seconds, grader_failed=True)
+        return Outcome(f"The sandbox exited unexpectedly: {reason}", seconds, grader_failed=True)
     return Outcome(**json.loads(outcome))
 
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from faultline.grader.miscounted import miscounted
 from faultline.grader.other_splits import find_way
-from faultline.grader.sandbox.task import Outcome
-from provision.reporting.formats import plural
+from faultline.grader.sandbox.task import TIMED_OUT, Outcome
+from provision.reporting.formats import format_times, plural, sentence
 
 #: Words with a wrong count: {word: (expected, found)}.
 Wrong = Mapping[str, tuple[int, int]]
@@ -28,19 +28,19 @@ def cause(
     if raised:  # the client's report may end with the same exception
         ended = ended.partition(f": {exception(outcome.traceback)}")[0]
     causes = [outcome.library_error, raised, *outcome.unmet, ended]
-    causes += [f"it tried {what}: its host does not let it" for what in outcome.refused]
+    causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     is_exact = outcome.complete and not wrong
     if not outcome.client_failed:  # else the workers had no time
         causes += (left := [*_stream(len(expected), outcome)])
         if outcome.readers and outcome.ended:
-            causes.append(f"{plural(outcome.readers, 'worker')} still waited in XREADGROUP (BLOCK)")
-        elif is_exact and not left and outcome.ended.startswith("not done"):
+            causes.append(f"{_were(outcome.readers, 'worker')} still blocked in XREADGROUP.")
+        elif is_exact and not left and outcome.ended.startswith(TIMED_OUT):
             causes.append(_still_running(outcome.workers))
     if wrong and outcome.complete:
         causes += _counts(expected, total, outcome, wrong, is_own=is_own)
-    text = "; ".join(filter(None, causes)) or "no counts were found"
-    exact = "its own without faults" if is_own else "exact"
-    return f"the counts are {exact}, but {text}" if is_exact else text
+    text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
+    exact = "match the fault-free baseline" if is_own else "are correct"
+    return f"The counts {exact}, but there was another problem. {text}" if is_exact else text
 
 
 def exception(traceback: str) -> str:
@@ -61,37 +61,40 @@ def _exception(outcome: Outcome) -> str:
 def _stream(files: int, outcome: Outcome) -> Iterator[str]:
     """Yield what has become of files that are left."""
     if not outcome.group:
-        yield "Redis has no consumer group for the files"
+        yield "Redis has no consumer group for the stream of files."
     elif outcome.pending and outcome.pending + outcome.unread == files:
-        again = f"; one was handed out {outcome.deliveries} times" * (outcome.deliveries > 1)
-        yield f"no file was ever acknowledged (XACK){again}"
+        yield "No file was ever acknowledged with XACK."
+        if outcome.deliveries > 1:
+            yield f"Redis delivered the same file {format_times(outcome.deliveries)}."
     elif outcome.unread:
-        yield f"{_files(outcome.unread)} never read by any worker"
+        yield f"{_were(outcome.unread, 'file')} never read by any worker."
     elif outcome.pending:
-        # Workers that have raised had no chance to take over.
-        reason = f": {_takeover(outcome)}" if outcome.workers or not outcome.traceback else ""
-        yield f"{_files(outcome.pending)} read, but not acknowledged{reason}"
+        yield f"{_were(outcome.pending, 'file')} read but never acknowledged."
+        # Workers that died from an exception had no chance to take over.
+        if outcome.workers or not outcome.traceback:
+            yield _takeover(outcome)
     else:
         return
     for name, calls in outcome.errors.items():
         command = name.upper().replace("|", " ")
-        yield f"Redis answered {plural(calls, 'call')} of {command} with an error"
+        yield f"Redis returned an error for {plural(calls, 'call')} to {command}."
 
 
 def _takeover(outcome: Outcome) -> str:
     if not outcome.claims:
-        return "nobody asks for what others have left (XAUTOCLAIM)"
+        return "No worker called XAUTOCLAIM to take over abandoned files."
     if not outcome.workers:
-        return "all other workers ended instead of taking over"
+        return "All the other workers exited instead of taking over."
     if outcome.deliveries > 1:
-        return f"one was handed out {outcome.deliveries} times"
-    return f"{plural(outcome.claims, 'call')} of XAUTOCLAIM or XCLAIM took over none of them"
+        return f"Redis delivered the same file {format_times(outcome.deliveries)}."
+    times = format_times(outcome.claims)
+    return f"Workers called XAUTOCLAIM or XCLAIM {times} but did not claim the remaining files."
 
 
 def _still_running(workers: int) -> str:
     if workers:
-        return f"{workers} of its processes did not end"
-    return "its workers had ended, but a call of the client or a thread had not"
+        return f"{workers} of the submission's processes did not exit."
+    return "The workers had exited, but the client was still waiting for a call or a thread."
 
 
 def _counts(
@@ -110,41 +113,45 @@ def _counts(
     # With an empty stream the counts are final, even if the client did not finish.
     is_final = not outcome.ended or (outcome.group and not outcome.unread and not outcome.pending)
     if not is_final:
-        yield f"the count is too high for {plural(high, 'word')}" if high else ""
+        yield f"The count is too high for {plural(high, 'word')}." if high else ""
     else:
         differences = {word: found - right for word, (right, found) in wrong.items()}
-        than = "its own without faults" if is_own else "the serial one"
+        baseline = "the fault-free baseline" if is_own else "the serial count"
         low = len(wrong) - high
         yield from (not is_own and miscounted(expected, differences)) or [
-            f"the count is above {than} for {plural(high, 'word')}, and below for {low:,}"
+            f"Compared with {baseline}, the result is too high for {plural(high, 'word')} and too "
+            f"low for {plural(low, 'word')}."
         ]
     if outcome.single_write and (high or is_final):
         yield (
-            f"a worker sent {outcome.single_write} outside a function or transaction: counting a "
-            "file and acknowledging it is not one step"
+            f"A worker sent {outcome.single_write} outside a Redis function or transaction, so "
+            "adding a file's counts and acknowledging the file is not atomic."
         )
 
 
 def _other_words(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
     """Return how its words differ from those of the serial count, "" if they do not."""
     if way := find_way(total, found):
-        return f"it {way}, unlike the serial count"
+        return f"Unlike the serial count, the submission {way}."
     strange = [word for word in found if word not in total]
     if any(word == "inbound" or "author_id" in word for word in strange):
         return (
-            "it counts the title row of the tweets, so it reads them as plain text: a solution for "
-            "text files needs --data, such as --data 'books/*.txt'"
+            "The submission counts the CSV header row, so it is reading the tweets as plain "
+            "text. To grade a solution written for text files, pass --data (for example, --data "
+            "'books/*.txt')."
         )
     if strange:
-        return f"it counts {strange[0][:50]!r}, which the serial count does not find"
+        return (
+            f"The submission counts {strange[0][:50]!r} as a word, but the serial count does not."
+        )
     if not any(number for _, number in wrong.values()):
         frequent = max(wrong, key=lambda word: (wrong[word], word))
         return (
-            f"it leaves out {len(wrong)} of {len(total)} words, such as {frequent[:50]!r}, and "
-            "counts the others exactly"
+            f"The submission omits {len(wrong)} of {len(total)} words, such as {frequent[:50]!r}. "
+            "All other counts are correct."
         )
     return ""
 
 
-def _files(number: int) -> str:
-    return f"{number} file{' was' if number == 1 else 's were'}"
+def _were(count: int, noun: str) -> str:
+    return plural(count, f"{noun} was", f"{noun}s were")

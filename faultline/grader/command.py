@@ -40,7 +40,7 @@ def grade(
     """Grade the submissions in a folder or archive, ``jobs`` runs at a time."""
     values = read_points(points, settings.faults) if points else {}
     if not system_programs.is_linux():
-        raise UsageError("submissions run in namespaces, which only Linux has")
+        raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
     # Runs often wait, for a restarted Redis or a time limit: as many as cores keep these busy.
     parallel = jobs or len(os.sched_getaffinity(0))
     _check_machine()
@@ -52,14 +52,14 @@ def grade(
 
     progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
     result = grade_folder(folder, output, settings, values, parallel, progress)
-    where = f"grades and feedback: {output}/{GRADES}, {output}/{FEEDBACK}/"
+    where = f"Wrote the grades to {output}/{GRADES} and the feedback to {output}/{FEEDBACK}/."
     return replace(result, text=() if as_csv else chain(result.text, [where]))
 
 
 def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
     """Return the faults to test. Raises UsageError."""
     if lab is not None and faults:
-        raise UsageError("--lab chooses the faults: leave out --faults")
+        raise UsageError("--lab and --faults cannot be used together.")
     if lab is not None:
         return LABS[int(one_of(*map(str, LABS)).option("--lab", lab))]
     known = one_of(*FAULTS)
@@ -71,13 +71,13 @@ def _check_machine() -> None:
     """Raises UsageError unless this machine can run submissions."""
     if os.geteuid() or is_only_user():
         raise UsageError(
-            "submissions run as users of their own, which only the machine's root can make. Type:\n"
+            "Grading requires root, because each submission runs as a separate user. Run:\n"
             + sudo_command()
         )
     if missing := placement.missing_capabilities():
         flags = " ".join(f"--cap-add {name}" for name in missing)
-        raise UsageError(f"submissions run in namespaces: start this container with {flags}")
+        raise UsageError(f"Grading requires namespaces. Start this container with {flags}.")
     if not find_spec("pandas"):
-        raise UsageError(f"the serial count needs pandas: {install_command('labs')}")
+        raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
     if not shutil.which("bwrap"):
-        raise UsageError(f"submissions need bwrap: {system_programs.remedy_here(['bwrap'])}")
+        raise UsageError(f"Grading requires bwrap. {system_programs.remedy_here(['bwrap'])}")

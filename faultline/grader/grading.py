@@ -60,7 +60,7 @@ class Data:
         try:
             globs = patterns([pattern.removeprefix(FILE)])
         except ValueError as error:
-            raise UsageError(f"--data {error}") from None
+            raise UsageError(f"--data: {error}") from None
         paths = [path for glob in globs for path in _files(glob)]
         if copies and len(globs) > 1:
             globs = [_copy(paths, copies)]
@@ -83,7 +83,7 @@ class Data:
 def _files(glob: str) -> list[Path]:
     """Return the files that a submission's own glob will find. Raises UsageError if none."""
     if not (paths := SERIAL["files"]([glob])):
-        raise UsageError(f"--data {glob}: no file matches")
+        raise UsageError(f"No files match --data {glob}.")
     return [Path(path) for path in paths]
 
 
@@ -126,8 +126,9 @@ def grade(
         )
 
         def without_faults(*, doubled: bool) -> Outcome:
-            calm = replace(task, fault="none", doubled=doubled, seconds=seconds * (1 + doubled))
-            return bubblewrap.run(submission, data.folder, calm, surroundings)
+            limit = 2 * seconds if doubled else seconds
+            fault_free = replace(task, fault="none", doubled=doubled, seconds=limit)
+            return bubblewrap.run(submission, data.folder, fault_free, surroundings)
 
         outcome = bubblewrap.run(submission, data.folder, task, surroundings)
         verdict, words = (own or OwnCount()).judge(data.expected, fault, outcome, without_faults)
@@ -141,4 +142,6 @@ def _reserve_user(reservation: socket.socket) -> int:
         with suppress(OSError):
             reservation.bind(f"\0faultline-user-{user}")
             return user
-    raise CommandError(f"{len(USERS)} submissions run on this machine: try again later")
+    raise CommandError(
+        f"This machine is already running {len(USERS)} submissions. Try again later."
+    )

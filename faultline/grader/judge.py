@@ -10,6 +10,7 @@ from typing import Literal
 from faultline.grader.causes import Wrong, cause
 from faultline.grader.miscounted import SHOWN
 from faultline.grader.sandbox.task import MISSED, Outcome
+from provision.reporting.formats import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
 #: A time limit is suggested that is larger than the estimated time by this factor.
@@ -77,10 +78,11 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
         return ""
     if not outcome.complete:
         return (
-            f"the sorted set with the counts was not found; only the {len(outcome.counts)} words "
-            "that the client printed could be compared, and they are right"
+            "The grader could not find the sorted set of counts, so it checked only the "
+            f"{plural(len(outcome.counts), 'word')} that the client printed. It found no errors "
+            "there."
         )
-    return f"the counts are right, but there was {MISSED}" if MISSED in outcome.broken else ""
+    return f"The counts are correct, but {MISSED}." if MISSED in outcome.broken else ""
 
 
 def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
@@ -96,10 +98,10 @@ def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
         return ""
     if done:
         seconds = max(10, round(RESERVE * outcome.seconds * files / done, -1))
-        state = f"{done} of {files} files were counted; --timeout {seconds:.0f} may be enough"
+        state = f"and had counted {done} of {files} files. Try --timeout {seconds:.0f}."
     else:
-        state = "no file was acknowledged (XACK) so far; try a longer --timeout"
-    return f"{outcome.ended}, but still at work: {state}"
+        state = "but had not acknowledged any files (XACK). Try a longer --timeout."
+    return f"{sentence(outcome.ended)} The submission was still working {state}"
 
 
 def _nobody_takes_over(outcome: Outcome) -> bool:

@@ -11,6 +11,8 @@ from heapq import nsmallest
 
 import numpy as np
 
+from provision.reporting.formats import plural
+
 #: Number of words to compare for each file, its rarest ones. With more files than the maximum,
 #: miscounted ones are not named.
 WORDS, MOST_FILES = 20, 1000
@@ -39,13 +41,13 @@ def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, i
         return []
     causes = []
     if twice := [name for name, number in times.items() if number > 0]:
-        causes.append(f"counted more than once: {some(twice)}")
+        causes.append(f"The submission counted {some(twice)} more than once.")
     if lost := [name for name, number in times.items() if number < 0]:
-        causes.append(f"not counted: {some(lost)}")
+        causes.append(f"The submission did not count {some(lost)}.")
     return causes
 
 
 def some(names: list[str]) -> str:
     """Return the first names of files, and the number of the others."""
-    more = f" and {len(names) - SHOWN} more files" if len(names) > SHOWN else ""
+    more = f" and {plural(len(names) - SHOWN, 'other file')}" if len(names) > SHOWN else ""
     return ", ".join(names[:SHOWN]) + more

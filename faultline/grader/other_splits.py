@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from itertools import islice, product
 
+from provision.reporting.formats import format_list
+
 Way = Callable[[str], Iterable[str]]
 _WITHOUT_PUNCTUATION = str.maketrans("", "", string.punctuation)
 
@@ -24,18 +26,18 @@ def _same(word: str) -> Iterable[str]:
 WAYS: tuple[dict[str, Way], ...] = (
     {
         "": _same,
-        "skips missing texts": lambda word: [] if word == "nan" else [word],
-        'counts missing texts as ""': lambda word: ["" if word == "nan" else word],
+        "skips tweets that have no text": lambda word: [] if word == "nan" else [word],
+        'counts missing text as ""': lambda word: ["" if word == "nan" else word],
     },
-    {"": _same, "splits at any white space": str.split},
-    {"": _same, "turns capitals into small letters": lambda word: [word.lower()]},
+    {"": _same, "splits on any whitespace": str.split},
+    {"": _same, "converts words to lowercase": lambda word: [word.lower()]},
     {
         "": _same,
-        "removes punctuation at the ends of words": lambda word: [word.strip(string.punctuation)],
+        "strips punctuation from the ends of words": lambda word: [word.strip(string.punctuation)],
         "removes punctuation": lambda word: [word.translate(_WITHOUT_PUNCTUATION)],
-        "removes all but letters and digits": lambda word: [re.sub(r"\W", "", word)],
-        "removes all but the letters from a to z": lambda word: [re.sub("[^a-zA-Z]", "", word)],
-        "splits at all but letters and digits": lambda word: re.findall(r"\w+", word),
+        "keeps only letters and digits": lambda word: [re.sub(r"\W", "", word)],
+        "keeps only ASCII letters": lambda word: [re.sub("[^a-zA-Z]", "", word)],
+        "splits on non-alphanumeric characters": lambda word: re.findall(r"\w+", word),
     },
 )
 #: Number of words that rule out most ways.
@@ -52,10 +54,8 @@ def find_way(expected: Mapping[str, int], found: Mapping[str, int]) -> str:
         changed = _changed(expected, ways)
         empty = changed.pop("", 0) - found.get("", 0)
         if empty >= 0 and changed == {word: number for word, number in found.items() if word}:
-            left_out = (
-                "leaves out spaces at the ends of texts" if "" in found else "skips empty words"
-            )
-            return " and ".join(filter(None, (*names, left_out if empty else "")))
+            left_out = "strips leading or trailing spaces" if "" in found else "skips empty words"
+            return format_list(filter(None, (*names, left_out if empty else "")))
     return ""
 
 

@@ -64,11 +64,12 @@ class OwnCount:
             # Only what is wrong whatever its own count is, is known to be wrong.
             if not (verdict := judge(expected, outcome, outcome.counts)).correct:
                 return (verdict if outcome.complete else judge(expected, outcome)), found.words
-            verdict = RunVerdict("unknown", 0, {}, f"without faults: {found.unseen}")
+            cause = f"The fault-free baseline could not be measured. {found.unseen}"
+            verdict = RunVerdict("unknown", 0, {}, cause)
         elif found.counts:
             verdict = judge(expected, outcome, found.counts)
         elif found.lack:
-            verdict = replace(verdict, cause=f"{verdict.cause}; even without faults, {found.lack}")
+            verdict = replace(verdict, cause=f"{verdict.cause} Even without faults, {found.lack}.")
         return verdict, found.words
 
 
@@ -87,12 +88,12 @@ def _find(expected: Expected, run: Run) -> Found:
     if words.correct or not first.complete:
         return Found(words)
     if lacking := _lacking(expected, first.counts):
-        return Found(words, lack=f"no word of these files is fully counted: {some(lacking)}")
+        return Found(words, lack=f"every word in {some(lacking)} is undercounted")
     # A submission that skips files, by their names or places, now skips other ones.
     if _is_cut_short(second := run(doubled=True)):
         return Found(words, unseen=second.ended)
     if second.counts != {word: 2 * number for word, number in first.counts.items()}:
-        return Found(words, lack="its counts do not double if it gets each file twice, renamed")
+        return Found(words, lack="the counts do not double when the input files are duplicated")
     return Found(words, first.counts)
 
 

@@ -64,7 +64,7 @@ def prepare(
     if requirements or not (python and found["redis"]):
         found = _probe(_environment(found, requirements, listener or Listener()))
     if not found["redis"]:
-        raise UsageError(f"--requirements {requirements}: solutions need redis: add that line")
+        raise UsageError(f"Submissions need the redis package. Add it to {requirements}.")
     pandas = f"pandas {found['pandas']}" if found["pandas"] else "no pandas"
     versions = f"Python {found['python']}, {pandas}, redis-py {found['redis']} and {release}"
     prefix = Path(server).parents[1]
@@ -86,18 +86,20 @@ def _server() -> tuple[str, str]:
                     real = path.resolve()
                     is_beside = real.parent == path.parent.resolve()
                     return str(real.with_name(path.name) if is_beside else real), release
-                too_old = f"{path} is {release}, which has no functions: put a later one on PATH"
+                too_old = f"{path} is {release}. Put a newer version on your PATH."
     fix = too_old or system_programs.remedy_here(["redis-server"])
-    raise UsageError(f"submissions need Redis or Valkey, 7 or later: {fix}")
+    raise UsageError(f"Grading requires version 7 or later of Redis or Valkey. {fix}")
 
 
 def _probe(python: str) -> dict[str, Any]:
     if not (path := shutil.which(os.path.expanduser(python))):
-        raise UsageError(f"--python {python}: no such program; name one, such as venv/bin/python")
+        raise UsageError(
+            f"Cannot find {python}. Set --python to a Python executable, such as venv/bin/python."
+        )
     try:
         found: dict[str, Any] = json.loads(_run([os.path.abspath(path), "-sc", _PROBE]).stdout)
     except (OSError, ValueError):
-        raise UsageError(f"--python {python}: this is no Python 3.8 or later") from None
+        raise UsageError(f"--python must point to Python 3.8 or later, got {python}.") from None
     return found
 
 
@@ -108,7 +110,9 @@ def _environment(base: dict[str, Any], requirements: str, listener: Listener) ->
         try:
             text = Path(requirements).read_bytes()
         except OSError as error:
-            raise UsageError(f"--requirements {requirements}: {error.strerror}") from None
+            raise UsageError(
+                f"Cannot read the --requirements file {requirements}: {error.strerror}"
+            ) from None
         wanted, name = ["--requirement", os.path.abspath(requirements)], requirements
     else:
         wanted = [*(COURSE if _numbers(base["python"]) < (3, 12) else COURSE_FROM_3_12)]
@@ -116,13 +120,16 @@ def _environment(base: dict[str, Any], requirements: str, listener: Listener) ->
     key = hashlib.sha256(os.fsencode(f"{python} {base['python']} ") + text).hexdigest()[:16]
     folder = cache() / "labs" / key
     if not folder.is_dir():
-        listener.warn(f"installing {name} for Python {base['python']}, once, into {folder}")
+        listener.warn(
+            f"Installing {name} for Python {base['python']} in {folder} (first run only)."
+        )
         folder.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=folder.parent) as aside:
             if reason := _install(python, Path(aside, "made"), wanted):
                 raise UsageError(
-                    f"{name} cannot be installed for Python {base['python']}: {reason}\n"
-                    "Name another Python with --python; one that has the packages needs no network."
+                    f"Cannot install {name} for Python {base['python']}: {reason}\n"
+                    "Use --python to choose another interpreter. If it already has the packages, "
+                    "no network access is needed."
                 )
             try:
                 Path(aside, "made").rename(folder)
@@ -140,7 +147,8 @@ def _install(python: str, folder: Path, wanted: list[str]) -> str:
     pip = [sys.executable, "-m", "pip", "--python", own] if is_ours else [own, "-m", "pip"]
     pip += ["install", "--quiet", "--disable-pip-version-check"]
     pip += ["--prefer-binary", "--only-binary=pandas,numpy"]
-    done = _run([python, "-m", "venv", *["--without-pip"] * is_ours, str(folder)])
+    options = ["--without-pip"] if is_ours else []
+    done = _run([python, "-m", "venv", *options, str(folder)])
     if not done.returncode:
         done = _run([*pip, *wanted])
     if not done.returncode and () < _numbers(_probe(own)["pandas"]) < PANDAS_FOR_NUMPY_2:
@@ -167,7 +175,7 @@ def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(command, 1, "", f"not done after {PIP_SECONDS} s")
+        return subprocess.CompletedProcess(command, 1, "", f"Timed out after {PIP_SECONDS} s.")
 
 
 def _numbers(version: str) -> tuple[int, ...]:

@@ -25,7 +25,7 @@ def main():
     )
     files = sorted(filter(os.path.isfile, glob.glob(config["DATA_PATH"], recursive=True)))
     if not files:
-        sys.exit(f"DATA_PATH in config.json: no file matches {config['DATA_PATH']}")
+        sys.exit(f"No files match {config['DATA_PATH']}. Check DATA_PATH in config.json.")
     rds = MyRedis()
     for path in files:
         rds.add_file(path)
@@ -50,7 +50,7 @@ def main():
     with suppress(ChildProcessError):  # until no child is left
         while True:
             pid, status = os.wait()
-            logging.info("worker %d ended with %d", pid, os.waitstatus_to_exitcode(status))
+            logging.info("worker %d exited with code %d", pid, os.waitstatus_to_exitcode(status))
     for word, count in rds.top(3):
         print(f"{word.decode()}: {int(count)}")
 

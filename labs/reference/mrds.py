@@ -136,4 +136,4 @@ class MyRedis:
         elif shutil.which("docker"):
             subprocess.check_call(["docker", "restart", "redis"])
         else:
-            logging.warning("neither systemctl nor docker knows Redis: it is not restarted")
+            logging.warning("cannot restart Redis with either systemctl or docker")

@@ -20,7 +20,7 @@ class WcWorker(Worker):
                 continue
             entry, fields = item
             if self.crash:
-                logging.critical("%s crashes", self.name)
+                logging.critical("%s is crashing on purpose", self.name)
                 sys.exit()
             if self.slow:
                 time.sleep(1)

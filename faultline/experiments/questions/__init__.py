@@ -1,1 +1,1 @@
-"""The experiments of each lab of the course. Runs on the controller."""
+"""The built-in experiments, with one module per lab. Runs on the controller."""

@@ -1,4 +1,4 @@
-"""Lab 0: counting with several processes of one machine."""
+"""Lab 0: counting words with several processes on one machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EFFICIENCY = "efficiency Ts / (p Tp)"
 
 
 def efficiency(lab: LabCluster, pattern: str, processes: int) -> float:
-    """Return the parallel efficiency: the serial time over the time of all processes together."""
+    """Measure parallel efficiency, which is the speed-up divided by the number of processes."""
     serial = lab.script("serial.py", pattern)
     return serial / (processes * lab.script("parallel.py", pattern, str(processes)))
 
@@ -26,9 +26,9 @@ def workers(lab: LabCluster) -> Arms:
     numbers = {plural(number, "worker"): number for number in (1, 2, 4, 8)}
     cores = len(os.sched_getaffinity(0))
     lab.explain(
-        "Only one worker at a time counts on a core, so here p workers keep at most min(p, "
-        f"{cores}) / p of the efficiency of one. Starting them and adding up their counts is "
-        "serial work, which lowers it further (Amdahl's law).",
+        "A core runs only one worker at a time, so on this machine p workers are at most min(p, "
+        f"{cores}) / p times as efficient as a single worker. Starting the workers and merging "
+        "their counts is serial work, which lowers the efficiency further (Amdahl's law).",
         {label: ratio(None, min(p, cores) / p) for label, p in numbers.items() if p > 1},
     )
     return {label: partial(efficiency, lab, text, p) for label, p in numbers.items()}
@@ -36,12 +36,12 @@ def workers(lab: LabCluster) -> Arms:
 
 @experiment("Lab 0", EFFICIENCY, yes="lower")
 def files(lab: LabCluster) -> Arms:
-    """Does a count by two workers lose efficiency with more files?"""
+    """Do two workers lose efficiency when the text is spread over more files?"""
     size = lab.pick(30, 100)
     lab.explain(
-        "A worker sends the counts of each file to its parent, which a serial count need not "
-        "do. More files repeat more words in these messages, while the text to count stays the "
-        "same.",
+        "Unlike a serial program, each worker has to send the counts for every file to its "
+        "parent process. With more files, the same words are sent more often, even though the "
+        "amount of text stays the same.",
         {"512 files": LOWER, "4,096 files": LOWER},
     )
     return {

@@ -1,4 +1,4 @@
-"""Lab 1: counting on a cluster, by a stream that workers share."""
+"""Lab 1: counting words on a cluster whose workers share a Redis stream."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from faultline.jobs.planning.specifying import SPLITS_PER_WORKER
 
 @experiment("Lab 1", yes="lower")
 def cluster(lab: LabCluster) -> Arms:
-    """Are two processes faster than a serial count, and is the cluster?"""
+    """Does using two processes, or the cluster, beat a serial count?"""
     text = lab.text(lab.pick(50, 300))
     lab.explain(
-        "Two processes at best halve the time, if each has a core. The cluster counts in C "
-        "where it can, but pays for starting a job, for queues and for three replicas; theory "
-        "does not say which weighs more.",
+        "Two processes can at best halve the time, provided that each has its own core. The "
+        "cluster counts in C where possible, but has the overhead of job startup, queues and "
+        "three replicas, so it could be either faster or slower.",
         {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
     )
 
@@ -37,7 +37,7 @@ def cluster(lab: LabCluster) -> Arms:
 
 @experiment("Lab 1", yes="lower")
 def commits(lab: LabCluster) -> Arms:
-    """Is it faster to send the counts of a file together than to add each word by itself?"""
+    """Is it faster to send a file's counts in a batch than one word at a time?"""
     text = lab.text(lab.pick(0.5, 1))
 
     def count(commit: str) -> float:
@@ -51,9 +51,9 @@ def commits(lab: LabCluster) -> Arms:
         "a delta a split": "delta",
     }
     lab.explain(
-        "A worker that sends each word by itself waits for Redis once a word. The other ways "
-        "count a split in memory, send each distinct word once, and wait only a few times a "
-        "split.",
+        "A worker that sends words one at a time makes a round trip to Redis for every word. The "
+        "other methods count a split in memory and send each distinct word once, so they need "
+        "only a few round trips per split.",
         dict.fromkeys(list(names)[1:], LOWER),
     )
     return {label: partial(count, commit) for label, commit in names.items()}
@@ -61,7 +61,7 @@ def commits(lab: LabCluster) -> Arms:
 
 @experiment("Lab 1", "MB a second", yes="lower")
 def file_sizes(lab: LabCluster) -> Arms:
-    """Are small files counted more slowly than large ones?"""
+    """Is throughput lower for small files than for large ones?"""
     max_files = lab.pick(5_000, 20_000)
 
     def rate(size: float) -> float:
@@ -75,8 +75,8 @@ def file_sizes(lab: LabCluster) -> Arms:
         sizes |= {"1 GB": 1000, "100 MB": 100, "1 MB": 1, "10 kB": 0.01}
         sizes = dict(sorted(sizes.items(), key=lambda size: -size[1]))
     lab.explain(
-        "Starting a job, and listing and opening a file, cost the same whatever the size. Small"
-        " files spread these costs over fewer bytes, also because a job here has at most "
+        "Starting a job, listing a file and opening it all have a fixed cost. With small files, "
+        "that cost is spread over fewer bytes, especially since these jobs are limited to "
         f"{max_files:,g} files.",
         {label: LOWER for label, size in sizes.items() if size <= sizes["1 kB"]},
     )
@@ -89,13 +89,13 @@ def skew(lab: LabCluster) -> Arms:
     size = lab.pick(100, 200)
     sizes = (1,) * 100 + (10,)
     skewed, total, cut = lab.text(size, sizes), sum(sizes), WORKERS * SPLITS_PER_WORKER
-    # Equal files do not divide evenly among the workers either.
+    # Even files of equal size cannot be divided evenly among the workers.
     least = total / WORKERS / ceil(total / WORKERS)
     lab.explain(
-        "Workers take splits from shared queues, so only the last split can leave some idle: if"
-        f" the largest is a fraction f of the text, {WORKERS} workers need at most"
-        f" (1 + {WORKERS - 1}f) times as long as with an even division (Graham's bound). Here f is"
-        f" 1/{cut} if the large file is cut, and {max(sizes)}/{total} if not.",
+        f"Workers share their queues, so they are idle only at the end, and a job with {WORKERS} "
+        f"workers takes at most (1 + {WORKERS - 1}f) times as long as a perfectly balanced one "
+        f"(Graham's bound). Here f is the largest split's share of the text, which is 1/{cut} if "
+        f"the large file is split and {max(sizes)}/{total} if it is not.",
         {
             "one ten times larger": ratio(least, 1 + (WORKERS - 1) / cut),
             "the same, no file cut": ratio(least, 1 + (WORKERS - 1) * max(sizes) / total),
@@ -125,10 +125,10 @@ def half_speed(lab: LabCluster) -> Arms:
 
     speeds = {f"one at {percent} %": percent for percent in (100, 50, 20)}
     lab.explain(
-        "Workers take small splits from shared queues, so the others do what a slow one leaves."
-        f" With one of {WORKERS} at a fraction f of its speed, a job takes {WORKERS} / "
-        f"({WORKERS - 1} + f) times as long, if nobody has to wait for that worker's last "
-        "splits.",
+        "Workers take small splits from shared queues, so the fast workers pick up the slack for "
+        f"a slow one. If one of {WORKERS} workers runs at a fraction f of its normal speed, the "
+        f"job takes {WORKERS} / ({WORKERS - 1} + f) times as long, assuming that it does not have "
+        "to wait for that worker's last splits.",
         {
             label: about(WORKERS / (WORKERS - 1 + percent / 100))
             for label, percent in speeds.items()

@@ -1,4 +1,4 @@
-"""Lab 2: workers that crash, and workers that are slow."""
+"""Lab 2: worker crashes and stragglers."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import about, figure
 from faultline.faults.kinds.crash import REACHED
 
-#: Time limit for a resumed worker to commit the split that it had, seconds.
+#: How many seconds to wait for a resumed worker to commit the split it was working on.
 LATE_SECONDS = 20.0
 
 
 @experiment("Lab 2", yes="right")
 def crashes(lab: LabCluster) -> Arms:
-    """Are the counts right wherever a worker crashes?"""
+    """Are the counts correct no matter where a worker crashes?"""
     text = lab.text(lab.pick(20, 100), (1,) * 64)
     lab.explain(
-        "A split stays in the queue until it is committed, so another worker counts what a dead"
-        " one held. A replica adds a split's counts and records the split in one step, so it "
-        "ignores a second commit."
+        "A split stays in the queue until it is committed, so if a worker crashes, another one "
+        "takes over its split. A replica adds the counts and marks the split as done in one "
+        "atomic step, which lets it ignore a second commit."
     )
 
     def count(point: str) -> float:
         lab.cluster()
-        # Each worker dies there once.
+        # Each worker crashes once at this crash point.
         crash = f"crash-worker --at {point} --all --for 10m"
         with lab.broken(crash, "crash-worker --off --all"):
             return lab.seconds(text)
@@ -44,12 +44,12 @@ def crashes(lab: LabCluster) -> Arms:
 
 @experiment("Lab 2")
 def leases(lab: LabCluster) -> Arms:
-    """Does a job take longer with a longer lease, after which a worker counts as dead?"""
+    """Does a longer lease (the timeout for dead workers) slow down a job?"""
     text = lab.long_text()
 
     def count(lease: float, *faults: str) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": lease})
-        # Speculative copies would replace the dead workers' splits before their leases end.
+        # With speculation, the dead workers' splits would be counted before their leases expire.
         return float(lab.job(text, "--no-speculation", faults=faults, under_way=True)["seconds"])
 
     seconds = lab.choose((1, 10), (1, 3, 10, 60))
@@ -64,9 +64,10 @@ def leases(lab: LabCluster) -> Arms:
         return bounds | dict.fromkeys(list(unharmed)[1:], about(1))
 
     lab.explain(
-        "A dead worker's splits wait until its lease ends, while the others go on with the "
-        "rest. So a job with dead workers lasts at least one lease, and a longer lease adds at "
-        "most the difference; if none dies, the lease does not matter.",
+        "A dead worker's splits are blocked until its lease expires, while the other workers "
+        "continue with the rest of the job. The lease therefore matters only if a worker dies, "
+        "in which case the job lasts at least as long as the lease, and each extra second of "
+        "lease adds at most a second.",
         expected,
     )
     return [
@@ -77,7 +78,7 @@ def leases(lab: LabCluster) -> Arms:
 
 @experiment("Lab 2", yes="lower")
 def speculation(lab: LabCluster) -> Arms:
-    """Do speculative copies help if a worker stands still for less time than its lease?"""
+    """Does speculation help if a worker pauses for less time than its lease?"""
     text = lab.long_text()
     seconds = 20
     pause = f"pause-worker --host h1 --worker 0 --for {seconds}"
@@ -90,9 +91,9 @@ def speculation(lab: LabCluster) -> Arms:
         }
 
     lab.explain(
-        f"Without copies, the job waits the {seconds} s for which the straggler keeps its "
-        "splits. With them, idle workers count these splits too, and the job only lacks one of "
-        f"its {WORKERS} workers.",
+        f"Without speculation, the job has to wait {seconds} s for the straggler to resume. With "
+        "speculation, idle workers count copies of the straggler's splits, so the job merely "
+        f"loses one of its {WORKERS} workers.",
         expected,
     )
 
@@ -112,11 +113,12 @@ def speculation(lab: LabCluster) -> Arms:
 
 @experiment("Lab 2", "splits counted twice, and added once", yes="right")
 def duplicate_commits(lab: LabCluster) -> Arms:
-    """Is a file counted once if a slow worker and the one that took it over both commit it?"""
+    """Is a file counted only once if a straggler and its replacement both commit it?"""
     text = lab.long_text()
     lab.explain(
-        "Both workers commit the split under the same name, its host and number. A replica "
-        "records that name in the step that adds the counts, so the second commit adds nothing."
+        "Both workers commit the split under the same ID, which consists of its host and "
+        "sequence number. A replica records that ID atomically with the counts, so the second "
+        "commit has no effect."
     )
 
     def count(*faults: str) -> float:

@@ -1,4 +1,4 @@
-"""Lab 3: a stream without end, and the latency of each file."""
+"""Lab 3: continuous streams and per-file latency."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from faultline.experiments.theory import HIGHER, LOWER, about, figure
 from wc.backends.redis.work_queue import STRAGGLER_SECONDS
 from wc.driver.queueing.worker_scale import BUSY_SECONDS
 
-#: Files a second, a fraction of what a small machine keeps up with.
+#: The default rate in files per second. Even a small machine can easily keep up with it.
 RATE = 100
 LATENCY = "latency of 99 % of the files, ms"
 
 
 def latency(lab: LabCluster, rate: float, *options: str, faults: tuple[str, ...] = ()) -> float:
-    """Return the 99th percentile of the latency, ms."""
+    """Run a stream and return its 99th percentile latency in milliseconds."""
     return float(lab.stream(rate, *options, faults=faults)["latency"]["p99_ms"])
 
 
 @experiment("Lab 3", LATENCY)
 def rates(lab: LabCluster) -> Arms:
-    """Does the latency of a file grow with the rate at which files come?"""
+    """Does latency increase as files arrive faster?"""
 
     def run(rate: float) -> float:
         lab.cluster(slow=True)
@@ -31,26 +31,27 @@ def rates(lab: LabCluster) -> Arms:
 
     files_per_second = lab.choose((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
     lab.explain(
-        "A file waits for a free worker, and that wait grows as the rate nears what the workers"
-        " can count. Beyond that rate a backlog grows for as long as the stream lasts.",
+        "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
+        "approaches the workers' capacity. Above that rate, the backlog keeps growing for as "
+        "long as the stream runs.",
         {f"{max(files_per_second):,} files/s": HIGHER},
     )
     return {f"{rate:,} files/s": partial(run, rate) for rate in files_per_second}
 
 
 def latency_during(lab: LabCluster, *faults: str) -> float:
-    """Return the latency of a stream with these faults, ms."""
+    """Run a stream under the given faults and return its p99 latency in milliseconds."""
     lab.cluster()
     return latency(lab, RATE, faults=faults)
 
 
 @experiment("Lab 3", "latency of the slowest file, ms")
 def failed_workers(lab: LabCluster) -> Arms:
-    """Do workers that die increase the latency?"""
+    """Do worker crashes increase latency?"""
 
     def longest(*workers: str) -> float:
         lab.cluster()
-        # They die with a file in hand: at this rate workers mostly wait.
+        # Workers are mostly idle at this rate, so crash them right after they claim a file.
         faults = [f"crash-worker --at after-claim {which} --for 10m" for which in workers]
         latency = lab.stream(RATE, faults=faults)["latency"]
         lab.fab("crash-worker", "--off", "--all")
@@ -58,9 +59,10 @@ def failed_workers(lab: LabCluster) -> Arms:
 
     wait = min(STRAGGLER_SECONDS, LEASE_SECONDS)
     lab.explain(
-        "A dead worker's file waits until an idle worker counts a copy, after "
-        f"{STRAGGLER_SECONDS:g} s, or until its lease of {LEASE_SECONDS} s ends. The slowest "
-        "file needs at least the shorter of these, however few workers die.",
+        "When a worker crashes, its file is delayed until an idle worker starts a speculative "
+        f"copy (after {STRAGGLER_SECONDS:g} s) or the lease expires (after {LEASE_SECONDS} s). "
+        "Even a single crash therefore raises the maximum latency to at least the shorter of "
+        "these times.",
         dict.fromkeys(("one dies", "all die"), figure(1000 * wait, None)),
     )
     return {
@@ -72,18 +74,17 @@ def failed_workers(lab: LabCluster) -> Arms:
 
 @experiment("Lab 3", LATENCY)
 def slow_workers(lab: LabCluster) -> Arms:
-    """Do stragglers increase the latency?"""
+    """Do stragglers increase latency?"""
 
     def slowed() -> float:
-        # For the whole stream: a short limit delays too few files for this figure.
+        # Slow the worker for the whole stream, or too few files are delayed to affect the p99.
         p99 = latency_during(lab, "slow-worker --cpu 5 --for 24h --unmeasured")
         lab.fab("restore-worker")
         return p99
 
     lab.explain(
-        "A slow worker goes on taking files, and delays each of them. One that stands still "
-        "delays only the few that it holds, which are less than the 1 % that this figure leaves"
-        " out.",
+        "A slow worker keeps taking files and delays every one of them. A paused worker delays "
+        "only the files it has already claimed, which are too few to affect the 99th percentile.",
         {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
     )
     return {
@@ -95,7 +96,7 @@ def slow_workers(lab: LabCluster) -> Arms:
 
 @experiment("Lab 3", LATENCY, yes="lower")
 def backpressure(lab: LabCluster) -> Arms:
-    """Is the latency lower if files are dropped, or workers added, when too many files come?"""
+    """Does dropping files or adding workers reduce latency under overload?"""
 
     def run(rate: float, policy: str) -> float:
         lab.cluster(slow=True, workers={"max_per_host": 4})
@@ -103,10 +104,10 @@ def backpressure(lab: LabCluster) -> Arms:
 
     flood = lab.pick(4000, 4000)
     lab.explain(
-        "Files that come faster than workers count them wait ever longer, unless they are "
-        "dropped: then the rest finds a short queue. Scaling adds one worker to a host after "
-        f"{BUSY_SECONDS} busy seconds, which is too late for the files that have waited until "
-        "then.",
+        "When files arrive faster than the workers can count them, latency keeps rising unless "
+        "some files are dropped to keep the queue short. Scaling adds a worker only after a host "
+        f"has been busy for {BUSY_SECONDS} seconds, which is too late for the files that are "
+        "already waiting.",
         {"shed": LOWER},
     )
     return [

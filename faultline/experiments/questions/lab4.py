@@ -1,4 +1,4 @@
-"""Lab 4: a Redis that crashes, with checkpoints and with replicas."""
+"""Lab 4: surviving Redis crashes with checkpoints and replicas."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from faultline.experiments.theory import HIGHER, ratio
 from provision.named_inventory import open_inventory
 from provision.reporting.formats import plural
 
-#: One Redis, which saves a checkpoint every two seconds.
+#: Settings for a single Redis server that relies on checkpoints for durability.
 SINGLE: dict[str, Any] = {"replication": "single", "durability": "checkpoint"}
 FREQUENT_CHECKPOINTS = {**SINGLE, "checkpoint_seconds": 2}
 KILL = "kill-redis"
 
 
 def majority() -> dict[str, Any]:
-    """Return the [redis] settings with which a majority of three servers must have each commit.
+    """Return [redis] settings that require two of the three servers to store each commit.
 
-    That is by Raft if the default inventory names its files (docs/replication.md), else by waiting
-    for replicas.
+    Use Raft if the default inventory specifies the Raft server and module (see
+    docs/replication.md). Otherwise, use the "wait" replication mode.
     """
     redis = open_inventory(None, reaches_hosts=False).redis
     if not (redis.raft_server and redis.raft_module):
@@ -33,13 +33,13 @@ def majority() -> dict[str, Any]:
 
 @experiment("Lab 4", yes="right")
 def redis_crash(lab: LabCluster) -> Arms:
-    """Does a job come to its end if the only Redis crashes, also while files are still added?"""
+    """Does a job finish if its only Redis server crashes, even while files are being queued?"""
     text = lab.long_text()
     many = lab.text(lab.pick(20, 40), (1,) * int(lab.pick(20_000, 40_000)))
     lab.explain(
-        "Redis returns with its last checkpoint, in which queue and counts are of the same "
-        "moment. The driver has the list of all files on disk, and queues again each split that"
-        " is neither counted nor queued there."
+        "Redis restarts from its last checkpoint, which is a consistent snapshot of the queue "
+        "and the counts. The driver keeps the list of files on disk and requeues every split "
+        "that is missing from the checkpoint."
     )
 
     def count(pattern: str, *faults: str) -> float:
@@ -57,12 +57,12 @@ def redis_crash(lab: LabCluster) -> Arms:
 
 @experiment("Lab 4", "seconds until the result is read", yes="right")
 def before_reading(lab: LabCluster) -> Arms:
-    """Is the result complete if Redis crashes after the last count, before the result is read?"""
+    """Is the result complete if Redis crashes just before it is read?"""
     text = lab.text(lab.pick(20, 100))
     lab.explain(
-        "A crash loses the counts since the last checkpoint, and with them the record that "
-        "their splits are counted. The driver also watches jobs that have ended, and has these "
-        "splits counted again."
+        "A crash loses the counts added since the last checkpoint, along with the record that "
+        "those splits were done. The driver keeps monitoring finished jobs, so it notices the "
+        "loss and requeues the splits."
     )
 
     def read(*faults: str) -> float:
@@ -72,11 +72,11 @@ def before_reading(lab: LabCluster) -> Arms:
         for fault in faults:
             lab.fab(*fault.split())
         began = time.monotonic()
-        lab.await_end(name)  # what was lost is counted again
+        lab.await_end(name)  # wait for the lost splits to be recounted
         seconds = time.monotonic() - began
         if faults:
             again = lab.fab("status", "--job", name)["job"]["losses"]["recounted"]
-            lab.effects.append(f"{KILL}: all was counted, {plural(again, 'split')} again")
+            lab.effects.append(f"{KILL}: {plural(again, 'split')} recounted after the job finished")
         lab.end(name)
         return seconds
 
@@ -99,9 +99,9 @@ def checkpoints(lab: LabCluster) -> Arms:
         )
     arms["a log of each write"] = partial(count, durability="aof")
     lab.explain(
-        "A forked process writes a checkpoint while Redis goes on, so a job pays only for the "
-        "fork and that process' share of the cores, and nothing if the job ends first. A log "
-        "adds a write to each commit, but nobody waits for the disk.",
+        "Redis writes checkpoints in a forked process, so they cost only the fork and some CPU "
+        "time, or nothing at all if the job finishes first. An append-only file adds a write to "
+        "each commit, but the commit does not wait for the disk.",
         dict.fromkeys(list(arms)[1:], ratio(1, None)),
     )
     return arms
@@ -109,14 +109,14 @@ def checkpoints(lab: LabCluster) -> Arms:
 
 @experiment("Lab 4", yes="right")
 def kills(lab: LabCluster) -> Arms:
-    """Does a job end if Redis is killed every few seconds?"""
+    """Does a job finish if Redis is killed every few seconds?"""
     texts = {"small files": lab.long_text()}
     if not lab.quick:
         texts["large files"] = lab.text(500, (1,) * 300)
     lab.explain(
-        "A kill takes queue and counts back to the last checkpoint together, and the lost "
-        "splits are counted again. So the job advances whenever a checkpoint is completed "
-        "between two kills."
+        "Killing Redis rolls both the queue and the counts back to the last checkpoint, and the "
+        "lost splits are recounted. The job therefore makes progress whenever a checkpoint "
+        "completes between two kills."
     )
 
     def count(pattern: str, *faults: str) -> float:
@@ -136,7 +136,7 @@ def kills(lab: LabCluster) -> Arms:
 
 @experiment("Lab 4")
 def synchronous(lab: LabCluster) -> Arms:
-    """Does a job take longer if a majority of three servers must have each commit?"""
+    """Does a job take longer if each commit must reach two of three servers?"""
     size = lab.pick(50, 200)
     texts = {"large files": lab.text(size, (1,) * 8), "small files": lab.text(size, (1,) * 800)}
 
@@ -149,9 +149,9 @@ def synchronous(lab: LabCluster) -> Arms:
     servers = {"one server": {"replication": "single"}, f"three ({three['replication']})": three}
     _, of_three = servers
     lab.explain(
-        "Three servers on this machine's cores store each commit, and its worker waits until "
-        "two have it. The same text in small files needs more commits, and so more of these "
-        "waits.",
+        "Each commit is stored by three servers that share this machine's cores, and the worker "
+        "waits for two of them to acknowledge it. Small files need more commits for the same "
+        "amount of text, so the workers wait more often.",
         {f"large files, {of_three}": ratio(1, None), f"small files, {of_three}": HIGHER},
     )
     return [
@@ -162,13 +162,14 @@ def synchronous(lab: LabCluster) -> Arms:
 
 @experiment("Lab 4", yes="right")
 def servers_killed(lab: LabCluster) -> Arms:
-    """Does a job end if one of three such servers is killed, or two, or a random one every few
-    seconds?"""
+    """Does a job finish if one or two of its three Redis servers are killed, or a random one is
+    killed every few seconds?
+    """
     text = lab.long_text()
     lab.explain(
-        "Two of three servers are a majority, which can choose a new primary; without one, "
-        "commits wait until a killed server is back. Splits whose commits are lost meanwhile "
-        "are counted again."
+        "Two of the three servers form a majority and can elect a new primary, but if only one "
+        "is left, commits wait for another server to restart. If any commits are lost in the "
+        "process, their splits are recounted."
     )
 
     def count(*faults: str) -> float:

@@ -1,4 +1,4 @@
-"""Lab 5: three replicas that all accept writes, and are merged again."""
+"""Lab 5: three replicas that accept writes independently and are merged later."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.transfer.records import Dots, read
 
-#: No background repair: replicas are repaired by the command alone.
+#: Disable background repair, so that only `fab read-repair` repairs the replicas.
 BY_HAND: dict[str, Any] = {"interval_seconds": 0}
-#: No checkpoints, and no sums of several splits.
+#: Disable checkpoints and compaction.
 IN_MEMORY: dict[str, Any] = {"durability": "none", "compact_after": 86400}
-#: Merges of the states of h1, h2 and h3. The last four must be equal.
+#: Different ways to merge the states of h1, h2 and h3. The last four must give the same result.
 MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
     "h1 alone": lambda h1, _, __: h1,
     "h3 alone": lambda _, __, h3: h3,
@@ -34,9 +34,9 @@ MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
 
 
 def state(lab: LabCluster, host: str, job: str) -> PNCounter:
-    """Return the state of a job in a host's replica, as the model has it.
+    """Export a job's state from a host's replica and return it as a `PNCounter`.
 
-    Nothing of the job may have been compacted or retracted. Raises CommandError, StateError.
+    The job must not have any compacted or retracted splits. Raises CommandError or StateError.
     """
     file = lab.folder / "state.sqlite"
     lab.fab("merge-counters", "--export", host, "--job", job, "--file", str(file))
@@ -52,12 +52,12 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
 
 @experiment("Lab 5")
 def replicas(lab: LabCluster) -> Arms:
-    """Does a job take longer with three replicas while nothing breaks?"""
+    """Do three replicas slow down a job when there are no faults?"""
     text = lab.text(lab.pick(100, 400), (1,) * 64)
     lab.explain(
-        f"Workers count each split once, but send its counts to {HOSTS} replicas, which share "
-        f"this machine's cores. So the work of storing is done {HOSTS} times, and that of "
-        "counting stays the same.",
+        f"Workers count each split once but send its counts to {HOSTS} replicas, which share this "
+        f"machine's cores. Storing the counts therefore takes {HOSTS} times as much work, while "
+        "the cost of counting stays the same.",
         {"three replicas": ratio(1, HOSTS)},
     )
 
@@ -71,7 +71,7 @@ def replicas(lab: LabCluster) -> Arms:
 @experiment("Lab 5", "time of a commit, ms")
 def delays(lab: LabCluster) -> Arms:
     """Does a commit take longer if the links between the hosts are slow?"""
-    # The mode, if the worker is on the primary's host, and the round trips of a commit.
+    # Each value is (replication mode, worker is on the primary's host, round trips per commit).
     places = {
         "crdt": ("crdt", False, 1),
         "wait, on the primary's host": ("wait", True, 1),
@@ -88,10 +88,10 @@ def delays(lab: LabCluster) -> Arms:
             return lab.commit_ms(host)
 
     lab.explain(
-        "In crdt mode a worker writes to all replicas at once and waits for those that answer: one"
-        " round trip, twice the delay. In wait mode the primary waits one round trip for a replica,"
-        " and a worker on another host needs one more to the primary.",
-        # 1 ms is for the processes that wake up on the way.
+        "In crdt mode, a worker writes to all reachable replicas in parallel, so a commit takes "
+        "one round trip (twice the delay). In wait mode, the primary needs one round trip to "
+        "reach a replica, and a worker on another host needs a second one to reach the primary.",
+        # Allow an extra 1 ms for the processes involved to wake up.
         lambda medians: {
             f"{name}, {ms:g} ms": figure(
                 2 * trips * ms, 2 * trips * ms + medians[f"{name}, 0 ms"] + 1
@@ -108,11 +108,12 @@ def delays(lab: LabCluster) -> Arms:
 
 @experiment("Lab 5", "splits counted again", yes="lower")
 def rollback(lab: LabCluster) -> Arms:
-    """Must less work be done again after a crash, if there are three replicas?"""
+    """Is less work repeated after a crash if there are three replicas?"""
     text = lab.long_text()
     lab.explain(
-        "The only Redis loses all that was counted before it is emptied. One of three gets that"
-        " back from the others, and only splits that had reached neither are counted again.",
+        "Wiping a single Redis server loses everything that has been counted so far. With three "
+        "replicas, the wiped one recovers its data from the other two, and only splits that had "
+        "not reached either of them are recounted.",
         {"one of three emptied": LOWER},
     )
 
@@ -129,13 +130,13 @@ def rollback(lab: LabCluster) -> Arms:
 
 @experiment("Lab 5", "seconds of the repair")
 def repair(lab: LabCluster) -> Arms:
-    """Does read repair take longer if more is missing?"""
+    """Does read repair take longer if more data is missing?"""
     sizes = lab.choose((5, 50), (5, 50, 500))
     texts = {size: lab.text(size, (1,) * int(size * 4)) for size in sizes}
 
     @cache
     def jobs() -> dict[float, str]:
-        """Count before h3 joins: its driver leaves jobs of earlier times to the repair."""
+        """Run the jobs before h3 joins, so that h3 can only get their counts from read repair."""
         lab.reset()
         lab.cluster(hosts=2, redis=IN_MEMORY, repair=BY_HAND)
         names = {size: lab.new_name() for size in sizes}
@@ -152,14 +153,14 @@ def repair(lab: LabCluster) -> Arms:
             copied = f"{plural(answer['copied'], 'split')}, {format_size(answer['bytes'])}"
             lab.effects.append(f"read-repair: copied {copied}")
         else:
-            lab.wrong.append(f"{UNKNOWN}: read repair found nothing to copy")
+            lab.wrong.append(f"{UNKNOWN}: Read repair found nothing to copy.")
         lab.verify(name)
         return float(answer["seconds"])
 
     lab.explain(
-        "Read repair compares which splits the replicas have, and copies only the missing ones."
-        " Its time is a fixed part plus a part for each of these, so it grows at most in "
-        "proportion to the text.",
+        "Read repair compares the replicas and copies only the missing splits. It has a fixed "
+        "cost plus a cost per missing split, so its duration grows at most linearly with the "
+        "amount of text.",
         {f"{size:g} MB of text": ratio(1, size / sizes[0]) for size in sizes[1:]},
     )
     return {f"{size:g} MB of text": partial(copy, size) for size in sizes}
@@ -167,16 +168,16 @@ def repair(lab: LabCluster) -> Arms:
 
 @experiment("Lab 5", yes="right")
 def partitions(lab: LabCluster) -> Arms:
-    """Are the counts right if the network is cut and healed again and again?"""
+    """Are the counts correct if the network is repeatedly partitioned and healed?"""
     text = lab.long_text()
     lab.explain(
-        "During a cut, workers commit to the replicas that they reach, and afterwards repair "
-        "copies what each lacks. A replica adds a split only once, even if both sides have "
-        "counted it."
+        "During a partition, workers commit to the replicas they can reach, and repair copies "
+        "the missing splits afterwards. A replica applies each split only once, even if both "
+        "sides counted it."
     )
 
     def count(times: float) -> float:
-        # Few workers, so that the job lasts longer than three cuts.
+        # Use few workers, so that the job outlasts three partitions.
         lab.cluster(slow=True, workers={"per_host": 1})
         hosts = [f"h{1 + number % 3}" for number in range(int(times))]
         faults = [word for host in hosts for word in (f"partition --isolate {host}", "heal")]
@@ -188,7 +189,7 @@ def partitions(lab: LabCluster) -> Arms:
 
 @experiment("Lab 5", "counted words", yes="right")
 def merges(lab: LabCluster) -> Arms:
-    """Are the counts right however often, and in whatever order, the sides of a cut are merged?"""
+    """Are the counts correct no matter how often or in what order replicas are merged?"""
     text = lab.text(lab.pick(100, 200), (1,) * 64)
     lab.explain(
         "A replica's state is a set of splits with their counts, and a merge is the union of "
@@ -198,7 +199,7 @@ def merges(lab: LabCluster) -> Arms:
 
     @lru_cache(1)
     def diverged_states(_: int) -> list[PNCounter]:
-        """Return the states of h1, h2 and h3 while h3 is cut off and both sides count."""
+        """Run a job with h3 isolated, and return each replica's state during the partition."""
         lab.cluster(slow=True, redis={"compact_after": 86400})
         name = lab.new_name()
         lab.fab("start-job", "--input", text, "--name", name, "--no-wait")
@@ -209,14 +210,14 @@ def merges(lab: LabCluster) -> Arms:
         lab.fab("start-job", "--name", name, "--top", "0")
         merged = [merge(h1, h2, h3) for merge in MERGES.values()][2:]
         if any(state != merged[0] for state in merged):
-            lab.wrong.append("the result depends on the order of merges")
+            lab.wrong.append("The result depends on the order of the merges.")
         if not merged[0] <= state(lab, "h1", name):
-            lab.wrong.append("the final state lacks counts of one side")
+            lab.wrong.append("The final state is missing counts from one side of the partition.")
         lab.end(name)
         return [h1, h2, h3]
 
     def arm(merge: Callable[[PNCounter, PNCounter, PNCounter], PNCounter]) -> Callable[[], float]:
-        run = numbers()  # all arms of a run merge the same states
+        run = numbers()  # within a round, all arms merge the same states
         return lambda: sum(merge(*diverged_states(next(run))).value().values())
 
     return {label: arm(merge) for label, merge in MERGES.items()}
@@ -224,12 +225,12 @@ def merges(lab: LabCluster) -> Arms:
 
 @experiment("Lab 5", yes="right")
 def sides(lab: LabCluster) -> Arms:
-    """Does a job end with the right counts while one of three hosts is cut off?"""
+    """Does a job finish with correct counts if one of three hosts is isolated?"""
     text = lab.long_text()
     lab.explain(
-        "A commit needs only one replica, so both sides go on, and each adopts the other's "
-        "splits if the cut lasts. A split has the same name and counts wherever it is counted, "
-        "so the healing adds none twice."
+        "A commit needs only one replica, so both sides keep working, and each adopts the "
+        "other's splits if the partition lasts long enough. A split has the same ID and counts "
+        "wherever it is processed, so nothing is added twice when the partition heals."
     )
 
     def count(*faults: str) -> float:

@@ -1,4 +1,4 @@
-"""The lecture on MapReduce: tasks that fail, and backup tasks."""
+"""Experiments for the MapReduce lecture: task failures and backup tasks."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ APP = DATA / "apps/wordcount.py"
 
 
 def words(lab: LabCluster, text: str, *options: str, faults: tuple[str, ...] = ()) -> float:
-    """Count words by map and reduce, verify the counts, and return the command's seconds."""
+    """Run a MapReduce word count, verify the result, and return the duration in seconds."""
     name, output = lab.new_name(), lab.folder / "output"
     command = ["map-reduce", "--engine", "cluster", "--app", str(APP), "--input", text]
     command += ["--output", str(output), "--reduces", "3", "--name", name, *options]
@@ -31,12 +31,12 @@ def words(lab: LabCluster, text: str, *options: str, faults: tuple[str, ...] = (
 
 @experiment("MapReduce")
 def retries(lab: LabCluster) -> Arms:
-    """Does a job take longer if workers die, and their tasks are done again?"""
+    """Does a job take longer if workers die and their tasks have to be rerun?"""
     text = lab.text(lab.pick(10, 40), (1,) * 32)
     lab.explain(
-        "A dead worker's task is done again, after its lease or as a backup task, while "
-        "finished tasks keep their files. Other workers can make up for one meanwhile, but if "
-        "all die, nothing runs until they have started again.",
+        "The output of finished tasks is kept, and a dead worker's task is rerun either as a "
+        "backup task or when its lease expires. The other workers can compensate for one "
+        "failure, but if they all die, the job stalls until they restart.",
         {"one is killed": ratio(1, None), "all are killed": HIGHER},
     )
 
@@ -53,14 +53,14 @@ def retries(lab: LabCluster) -> Arms:
 
 @experiment("MapReduce", yes="lower")
 def backup_tasks(lab: LabCluster) -> Arms:
-    """Do backup tasks save time if a worker stands still for less time than its lease?"""
+    """Do backup tasks save time if a worker pauses for less time than its lease?"""
     text = lab.text(lab.pick(10, 40), (1,) * 32)
     seconds = 30
     pause = f"pause-worker --host h1 --worker 0 --for {seconds}"
     lab.explain(
-        "No reduce task begins before the last map task has ended, so the job waits the "
-        f"{seconds} s for which the straggler keeps its task. With backup tasks an idle worker "
-        "runs that task too, and the first result counts.",
+        "Reduce tasks cannot start until every map task has finished, so the job has to wait "
+        f"{seconds} s for the straggler to resume. With backup tasks, an idle worker runs a copy "
+        "of the straggler's task, and the first result wins.",
         {"one, without": figure(seconds, None), "one, with backup tasks": LOWER},
     )
 

@@ -59,10 +59,10 @@ def grade_all(
                         running[future] = one
                         left = sum(len(record.missing(fault)) for _, record, fault in series)
                         seconds = (time.monotonic() - began) / done * left if done else 0
-                        time_left = f", about {format_duration(seconds)} left" if done else ""
+                        time_left = f" (about {format_duration(seconds)})" if done else ""
                         show(
-                            f"{submission.name}: {fault}: run {numbers[0]}; "
-                            f"{plural(left, 'run')} to do{time_left}"
+                            f"{submission.name} ({fault}): run {numbers[0]}, "
+                            f"{plural(left, 'run')} left{time_left}"
                         )
                 for future in wait(running, return_when=FIRST_COMPLETED).done:
                     one = running.pop(future)
@@ -92,7 +92,7 @@ def _result(
     except Exception as error:
         if first and isinstance(error, CommandError):
             raise
-        cause = f"the grader failed: {type(error).__name__}: {error}"
+        cause = f"The grader failed with {type(error).__name__}: {error}"
         verdict, outcome = RunVerdict("unknown", 0, {}, cause), Outcome(cause, 0.0)
         number, limit = record.missing(fault)[0], record.settings.seconds
         run = GradedRun(submission.name, fault, number, limit, verdict, outcome)

@@ -27,8 +27,8 @@ def common_failure(records: Sequence[GradeRecord]) -> str:
     if len(most) < FEWEST or 2 * len(most) <= len(graded):
         return ""
     return (
-        f"{len(most)} of {len(graded)} submissions fail by the same exception, "
+        f"{len(most)} of {len(graded)} submissions failed with the same exception: "
         f"{plain(next(iter(most.values()))[:200])}. They ran with {graded[0].settings.versions}. "
-        "Before you hand out grades, check that these and the files are your course's: "
-        "--requirements, --python and --data name others."
+        "Before you release the grades, check that these versions and the input files match your "
+        "course. You can change them with --requirements, --python and --data."
     )

@@ -43,10 +43,12 @@ def grade_folder(
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)
         if all(record.complete for record in records) and not changed:
-            progress.listener.warn(f"{output} has all these runs: they are done again")
+            progress.listener.warn(
+                f"{output} already has complete results. Regrading from scratch."
+            )
             records = [store.begin(submission) for submission in submissions]
         elif stored := sum(len(record.runs) for record in records):
-            progress.listener.warn(f"{output} has {plural(stored, 'run')} already")
+            progress.listener.warn(f"Reusing {plural(stored, 'run')} already saved in {output}.")
         progress.begin(records)
 
         def each(run: GradedRun, record: GradeRecord) -> None:

@@ -13,15 +13,15 @@ from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import GradedRun
 from faultline.grader.judge import RunVerdict
 from faultline.grader.sandbox.task import FAULTS, WORDS, WORDS_QUESTION
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural, sentence
 from provision.reporting.output import with_program_name
 
 WIDTH = 100
 SUMMARY: Mapping[Result, str] = {
-    "correct": "All counts were right. Well done!",
-    "wrong": "Not everything was right. This page says under which faults, and why.",
-    "unknown": "Some runs could not be judged. That is neither right nor wrong: your teacher will "
-    "look at them.",
+    "correct": "All counts were correct. Well done!",
+    "wrong": "Your submission failed some of the tests. The details are below.",
+    "unknown": "Some runs were inconclusive, so they neither passed nor failed. Your instructor "
+    "will review them.",
     "unfinished": "Your submission is still being graded.",
 }
 #: Lines of the output's end.
@@ -35,8 +35,8 @@ def feedback(record: GradeRecord, points: Mapping[str, float]) -> str:
 def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     yield f"# Feedback for {record.submission}\n"
     if record.reason:
-        yield _folded(f"Your submission was not graded: {record.reason}.") + "\n"
-        yield "Hand in one folder, or one .zip, with `worker.py` and the files that it needs.\n"
+        yield _folded(f"Your submission was not graded. {sentence(record.reason)}") + "\n"
+        yield "Submit one directory or .zip file with `worker.py` and the files it needs.\n"
         return
     faults = record.settings.faults
     of_each = earned(points, record.results)
@@ -50,7 +50,11 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
     if record.result(WORDS) == "wrong":
-        yield "\nUnder faults, your own count without faults is expected, if it has all files."
+        yield "\n" + _folded(
+            "Your counts differ from the serial count even without faults. The fault tests "
+            "therefore use your own fault-free result as the baseline, provided that it covers "
+            "every file."
+        )
     if record.settings.versions:
         yield f"\nYour code ran with {record.settings.versions}."
     if words := record.unexplained_words:
@@ -66,7 +70,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         if same == fault:
             yield from _explain(record.settings, failed)
         else:
-            yield f"This is the same as under {same}."
+            yield f'The cause is the same as in the "{same}" test.'
     yield ""
 
 
@@ -77,35 +81,37 @@ def _runs(record: GradeRecord, fault: str) -> str:
     if not failed:
         return f"**{result}** in {plural(len(runs), 'run')}"
     more = record.settings.runs - len(runs)
-    left_out = f"; {plural(more, 'more run')} left out" if more else ""
-    return f"**{result}** in run {', '.join(failed)}{left_out}"
+    skipped = f" ({plural(more, 'remaining run')} skipped)" if more else ""
+    return f"**{result}** in {'run' if len(failed) == 1 else 'runs'} {format_list(failed)}{skipped}"
 
 
 def _reason(verdict: RunVerdict) -> Iterator[str]:
     yield _folded(f"Reason: {plain(verdict.cause)}")
     if verdict.words:
         word, (expected, found) = next(iter(verdict.words.items()))
-        more = f", and {plural(verdict.wrong - 1, 'more word')}" if verdict.wrong > 1 else ""
-        yield f"\nThe first wrong word is {word!r}: expected {expected}, found {found}{more}."
+        yield f"\nThe count for {word!r} should be {expected}, but it was {found}."
+        if verdict.wrong > 1:
+            yield f"In total, {verdict.wrong:,} words have the wrong count."
 
 
 def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
     outcome = run.outcome
     yield from _reason(run.verdict)
     if outcome.broken:
-        yield "\nFaults, with the seconds since the beginning:\n"
+        yield "\nInjected faults (times are from the start of the run):\n"
         yield from (f"- {text}" for text in outcome.broken)
     if outcome.traceback:
-        yield f"\nThe first exception:\n\n{_code(outcome.traceback)}"
+        yield f"\nThe first exception was:\n\n{_code(outcome.traceback)}"
     if outcome.output.strip():
         last = "\n".join(outcome.output.rstrip().splitlines()[-LINES:])
-        yield f"\nThe end of your program's output:\n\n{_code(last)}"
+        yield f"\nThe last lines of your program's output were:\n\n{_code(last)}"
     command = f"fab grade . --faults {run.fault} --runs 1 --seed {run.number}"
     command += f" --timeout {settings.seconds:g}"
     command += " --keep-client" if settings.keep_client else ""
     for name in ("data", "python", "requirements"):
         command += f" --{name} {shlex.quote(value)}" if (value := getattr(settings, name)) else ""
-    yield f"\nRun it again, in the folder with worker.py:\n\n    {with_program_name(command)}"
+    yield "\nTo reproduce this result, run this command in the directory that contains worker.py:"
+    yield f"\n    {with_program_name(command)}"
 
 
 def _folded(text: str) -> str:

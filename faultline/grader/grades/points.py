@@ -17,20 +17,23 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
     try:
         points = parse_toml(read_text(path), path)
     except OSError as error:
-        raise UsageError(f"--points {path}: {error.strerror}") from None
+        raise UsageError(f"Cannot read the --points file {path}: {error.strerror}") from None
     for name, value in points.items():
         if name not in (*FAULTS, WORDS):
-            known = f"{', '.join(FAULTS)}, and also {WORDS}"
-            raise UsageError(f"{path}: {name!r} is no fault; there are {known}")
+            known = f"{', '.join(FAULTS)} and {WORDS}"
+            raise UsageError(f"{path}: Unknown fault {name!r}. The valid keys are {known}.")
         if name not in (*faults, WORDS):
             raise UsageError(
-                f"{path}: {name} has points, but only {', '.join(faults)} will be tested: "
-                f"remove its line, or type --faults {','.join([*faults, name])}"
+                f"{path} assigns points to the {name} fault, which is not being tested. Remove "
+                f"that line, or pass --faults {','.join([*faults, name])}."
             )
         if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e6:
-            raise UsageError(f"{path}: {name} = {value!r}: write a number of points, 0 or more")
+            raise UsageError(
+                f"{path}: The points for {name} must be a non-negative number below 1,000,000, "
+                f"got {value!r}."
+            )
     if not points:
-        raise UsageError(f"{path} has no points: write lines such as `crash = 5`")
+        raise UsageError(f"{path} does not assign any points. Add a line such as `crash = 5`.")
     return points
 
 

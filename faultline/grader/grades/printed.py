@@ -56,10 +56,10 @@ class Progress:
             for record in records:
                 self._write([_reason_row(record)] if record.reason else map(_row, record.runs))
         elif self.listener.is_person:
-            self.listener.say(f"submissions run with {records[0].settings.versions}")
+            self.listener.say(f"Running submissions with {records[0].settings.versions}.")
             for record in records:
                 if record.reason:
-                    self.listener.say(f"{record.submission}: not graded: {record.reason}")
+                    self.listener.say(f"{record.submission}: not graded. {record.reason}")
                 for run in record.runs:
                     if run is record.under(run.fault)[-1]:
                         self.add(run, record)
@@ -77,7 +77,7 @@ class Progress:
             is_last = record.complete and (run.fault, run.number) == (last.fault, last.number)
             if is_last and (words := record.unexplained_words):
                 cause = plain(words.cause)
-                self.listener.say(f"{record.submission}: words: {words.result}: {cause}")
+                self.listener.say(f"{record.submission} (words): {words.result}. {cause}")
 
     def end(
         self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]]
@@ -132,18 +132,18 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
     seconds = max(run.outcome.seconds for run in runs)
     memory = format_size(max(run.outcome.memory for run in runs))
     more = record.settings.runs - len(runs)
-    left_out = f"; {plural(more, 'run')} left out after the failure" if more else ""
+    skipped = f", {more} skipped" if more else ""
     yield (
-        f"{record.submission}: {fault}: {right} of {plural(len(runs), 'run')} correct{left_out}; "
-        f"at most {format_duration(seconds)}, {memory}"
+        f"{record.submission} ({fault}): {right} of {plural(len(runs), 'run')} correct{skipped} "
+        f"(max {format_duration(seconds)}, {memory})"
     )
     for run in runs:
         verdict, outcome = run.verdict, run.outcome
         if verdict.correct:
             continue
-        yield f"  run {run.number}: {verdict.result}: {plain(verdict.cause)}"
+        yield f"  run {run.number}: {verdict.result}. {plain(verdict.cause)}"
         if verdict.wrong:
-            yield f"    {plural(verdict.wrong, 'word')} wrong: {', '.join(_examples(run))}"
+            yield f"    {plural(verdict.wrong, 'wrong count')} ({'; '.join(_examples(run))})"
         yield from (f"    {text}" for text in outcome.broken)
         if outcome.ended.startswith("client.py"):
             yield from (f"    | {plain(text)}" for text in outcome.output.splitlines()[-LINES:])

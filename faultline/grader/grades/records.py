@@ -109,10 +109,13 @@ class Store:
             fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise UsageError(
-                f"another command writes into {folder}: wait for it, or name another --output"
+                f"Another command is writing to {folder}. Wait for it to finish, or choose a "
+                "different directory with --output."
             ) from None
         except OSError as error:
-            raise UsageError(f"--output {folder}: {error.strerror}") from None
+            raise UsageError(
+                f"Cannot write to the --output directory {folder}: {error.strerror}"
+            ) from None
         self._file.seek(0)
         text = self._file.read()
         whole = text.rfind(b"\n") + 1  # a killed command may have left a part of a line

@@ -15,6 +15,7 @@ from faultline.grader.grades.points import earned, total
 from faultline.grader.grades.records import GradeRecord
 from faultline.grader.grades.settings import FEEDBACK, GRADES
 from faultline.grader.sandbox.task import WORDS
+from provision.reporting.formats import sentence
 from provision.user_files import user_file
 
 #: Characters and names that no file on Windows can have.
@@ -47,7 +48,7 @@ def cause(record: GradeRecord) -> str:
               if fault in failed]  # fmt: skip
     if words := record.unexplained_words:
         causes.append(f"{WORDS}: {words.cause}")
-    return record.reason or "; ".join(causes)
+    return record.reason or " ".join(map(sentence, causes))
 
 
 def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, float]) -> bool:

@@ -18,7 +18,7 @@ from faultline.grader.cells import plain
 from faultline.grader.intake.archives import ARCHIVES, FOREIGN, CannotUnpack, unpack
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import plural
+from provision.reporting.formats import plural, sentence
 
 #: The file that makes a folder a submission.
 WORKER = "worker.py"
@@ -54,20 +54,23 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
     top = given
     if given.is_file():
         if not given.name.lower().endswith(ARCHIVES):
-            raise UsageError(f"{typed}: neither a folder nor an archive ({', '.join(ARCHIVES)})")
+            raise UsageError(f"{typed} must be a directory or an archive ({', '.join(ARCHIVES)}).")
         top = _make_folder(scratch) / given.name
         top.mkdir()
         try:
             unpack(given, top, COURSE_BYTES)
         except CannotUnpack as error:
-            raise UsageError(f"{typed} cannot be unpacked: {error}") from None
+            raise UsageError(f"Cannot unpack {typed}: {error}") from None
         while not _worker(top) and len(inner := list(_visible(top))) == 1 and inner[0].is_dir():
             top = inner[0]
     elif not given.is_dir():
-        raise UsageError(f"{typed}: no such folder")
+        raise UsageError(f"The directory {typed} does not exist.")
     entries = sorted((path for path in _visible(top) if path != output), key=_student)
     if not entries:
-        raise UsageError(f"{typed} is empty: name a folder with {WORKER}, or one of submissions")
+        raise UsageError(
+            f"{typed} is empty. Specify a directory that contains either {WORKER} or one "
+            "submission per student."
+        )
     if _worker(top) or not any(map(_may_hold_one, entries)):
         return [_submission(_student(given), [top], scratch, output)]
     return [
@@ -95,14 +98,16 @@ def _submission(name: str, paths: Sequence[Path], scratch: Path, output: Path) -
             ((key, folder),) = found.items()
             return Submission(name, _with_course_names(folder, scratch), key)
     except OSError as error:
-        return Submission(name, reason=f"it cannot be read: {error}")
+        return Submission(name, reason=f"Cannot read the submission: {error}")
     if search.unread:
-        reason = "; ".join(search.unread)
+        reason = " ".join(map(sentence, search.unread))
     elif found:
         places = _some(list(search.found))
-        reason = f"{len(search.found)} folders have a {WORKER}, {places}: leave one"
+        reason = f"Found {WORKER} in {len(search.found)} directories ({places}). Keep only one."
+    elif search.others:
+        reason = f"{WORKER} is missing. The submission contains only {_some(search.others)}."
     else:
-        reason = f"no {WORKER}, only {_some(search.others)}" if search.others else "it is empty"
+        reason = "The submission is empty."
     return Submission(name, reason=plain(reason))
 
 
@@ -120,7 +125,7 @@ class _Search:
         """Look into a folder or file; ``place`` is its name for people."""
         name = path.name.lower()
         if depth > DEEPEST:
-            self.unread.append(f"{place} is more than {plural(DEEPEST, 'folder')} deep")
+            self.unread.append(f"{place} is nested more than {plural(DEEPEST, 'level')} deep.")
         elif path.is_dir():
             if _worker(path):
                 self.found[place] = path
@@ -133,11 +138,11 @@ class _Search:
             try:
                 self._bytes += unpack(path, folder, STUDENT_BYTES - self._bytes)
             except CannotUnpack as error:
-                self.unread.append(f"{place} cannot be unpacked: {error}")
+                self.unread.append(f"Cannot unpack {place}: {error}")
             else:
                 self.look(folder, place, depth + 1)
         elif name.endswith(FOREIGN):
-            self.unread.append(f"{place} cannot be unpacked: make it a .zip or a folder")
+            self.unread.append(f"Cannot unpack {place}. Use a .zip file or a directory instead.")
         else:
             self.others.append(place)
 

@@ -31,7 +31,7 @@ from faultline.grader.sandbox.limits import Limits
 from faultline.grader.sandbox.nemesis import Nemesis
 from faultline.grader.sandbox.output import Output, explain_missing, read_as
 from faultline.grader.sandbox.redis_service import FOLDER, Entries, RedisService
-from faultline.grader.sandbox.task import MISSED, Outcome, Task
+from faultline.grader.sandbox.task import MISSED, TIMED_OUT, Outcome, Task
 from faultline.grader.sandbox.writes import Writes
 
 LOOK_SECONDS = 0.2
@@ -88,10 +88,10 @@ class Sandbox:
         # With only pending files left, workers may also have ended because they seemed done.
         is_unfinished = found.get("unread") or not found.get("group", True)
         if is_unfinished and not left and self._has_met_a_restart(traceback):
-            unmet = [*unmet, "no worker survives a restart of Redis"]
+            unmet = [*unmet, "No worker survived the Redis restart."]
         errors = self._redis.errors
         return Outcome(
-            ended="; ".join(filter(None, (silence, ended))),
+            ended=f"{silence.rstrip('.')}. {ended}" if silence and ended else silence or ended,
             seconds=round(seconds, 1),
             memory=self._limits.memory,
             **{"counts": _printed(output.text), **found},
@@ -131,13 +131,13 @@ class Sandbox:
         """Wait until the client ends. Return the reason why it did not finish, or ""."""
         while client.poll() is None:
             if time.monotonic() > until:
-                return f"not done after {self._task.seconds:g} s"
+                return f"{TIMED_OUT} after {self._task.seconds:g} s."
             own = processes(self._task.user)
             seen = (self._entries, self._changes, self._deliveries)
             if reason := self._limits.look(own) or activity.look(own, *seen):
                 return reason
             time.sleep(LOOK_SECONDS)
-        return f"client.py ended with exit code {client.returncode}" if client.returncode else ""
+        return f"client.py exited with code {client.returncode}." if client.returncode else ""
 
     def _inject_faults(self, client: int, activity: Activity) -> None:
         """Inject faults until the run is over; a Redis that hangs delays nothing but them."""
@@ -165,7 +165,7 @@ class Sandbox:
             entries = vars(self._redis.entries()) | {"deliveries": self._redis.deliveries()}
             counts, mistake = read_counts(self._redis.client, self._count, self._task.memory // 2)
         except (RedisError, TooLarge) as error:
-            return {"ended": f"the counts cannot be read: {error}", "grader_failed": True}
+            return {"ended": f"Cannot read the counts: {error}", "grader_failed": True}
         return {
             "ended": mistake,
             **entries,
@@ -187,7 +187,7 @@ def _check(task: Task, python: str, server: str) -> None:
             ["nice", *command], **_as_student(task), capture_output=True, text=True, check=False
         )
         if done.returncode:
-            sys.exit(f"its user cannot run {command[0]}: {done.stderr}")
+            sys.exit(f"The sandbox user cannot run {command[0]}: {done.stderr}")
 
 
 def _printed(text: str) -> dict[str, int]:
@@ -213,7 +213,7 @@ def main() -> None:
     except submission.CannotInstall as error:
         outcome = Outcome(str(error), 0.0)
     except Exception as error:
-        reason = f"the grader failed: {error!r}"
+        reason = f"The grader failed: {error!r}"
         outcome = Outcome(reason, 0.0, output=format_exc(), grader_failed=True)
     print(json.dumps(vars(outcome)), flush=True)
     os._exit(0)  # threads may still wait for a Redis that hangs

@@ -9,6 +9,7 @@ from pathlib import Path
 import psutil
 
 from faultline.grader.sandbox.redis_service import Entries
+from faultline.grader.sandbox.task import TIMED_OUT
 
 #: Folder of the programs that replace those of the machine: whoever runs them is no worker.
 PROGRAMS = str(Path(__file__).with_name("bin"))
@@ -95,9 +96,9 @@ class Activity:
             self._moved, self._deliveries = now, deliveries
         self._entries, self._changes = entries, changes
         if now > self._moved + CIRCLE_SECONDS and deliveries > self._deliveries + CIRCLE_DELIVERIES:
-            return f"no progress for {CIRCLE_SECONDS:g} s"
+            return f"The workers made no progress for {CIRCLE_SECONDS:g} s."
         if self.idle_seconds > QUIET_SECONDS:
-            return f"not done {QUIET_SECONDS:g} s after the last file"
+            return f"{TIMED_OUT} {QUIET_SECONDS:g} s after the last file was processed."
         if (
             self._only_waits
             and self._had_workers
@@ -105,9 +106,9 @@ class Activity:
             and (entries.left or not entries.group)
             and now > self._sign + GONE_SECONDS
         ):
-            return "all workers had ended before all files were counted"
+            return "All workers exited while there were still files to count."
         if now > self._sign + QUIET_SECONDS:
-            return f"for {QUIET_SECONDS:g} s no file was read, counted or taken over"
+            return f"No file was read, counted or claimed for {QUIET_SECONDS:g} s."
         return ""
 
     def _has_counted(self, used: dict[int, tuple[float, int]]) -> bool:

@@ -28,12 +28,12 @@ def read_counts(redis: Any, name: str, most: int) -> tuple[dict[str, int], str]:
             return {}, ""
         (key,) = sets
     if (size := redis.memory_usage(key, samples=0)) > most:
-        raise TooLarge(f"they take {size >> 20} MB, more than {most >> 20} MB")
+        raise TooLarge(f"The sorted set uses {size >> 20} MB, but the limit is {most >> 20} MB.")
     counts, mistake = {}, ""
     for first in range(0, redis.zcard(key), BATCH):
         for member, score in redis.zrange(key, first, first + BATCH - 1, withscores=True):
             word = member.decode(errors="surrogateescape")
             counts[word] = int(min(max(score, -MOST), MOST))
             if not score.is_integer():
-                mistake = f"the count of {word[:50]!a} is {score}, which is no integer"
+                mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
     return counts, mistake

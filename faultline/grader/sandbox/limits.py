@@ -22,7 +22,7 @@ class Limits:
     def __init__(self, task: Task) -> None:
         self._task = task
         self._reached: set[str] = set()
-        self._too_many = f"to have more than {task.processes} processes and threads"
+        self._too_many = f"to run more than {task.processes} processes and threads"
         self.memory = 0
 
     def command(self) -> list[str]:
@@ -39,14 +39,17 @@ class Limits:
             self._reached.add(self._too_many)
         for folder in FOLDERS:
             if not os.statvfs(folder).f_bavail:
-                self._reached.add(f"to write more than {task.disk >> 20} MB into {folder}")
+                self._reached.add(f"to write more than {task.disk >> 20} MB to {folder}")
         if self.memory > task.memory:
-            return f"took more than {task.memory >> 20} MB of memory, with its Redis"
+            return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
         return ""
 
     def refused(self, *, could_not_fork: bool) -> list[str]:
         """Return what the limits prevented. Processes may come and go between two looks."""
-        return sorted(self._reached | _escape_attempts() | {*[self._too_many] * could_not_fork})
+        refused = self._reached | _escape_attempts()
+        if could_not_fork:
+            refused.add(self._too_many)
+        return sorted(refused)
 
 
 def _threads(user: int) -> int:

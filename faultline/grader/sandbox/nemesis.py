@@ -27,7 +27,7 @@ LAST = 24
 STOPPED_SECONDS = 30.0
 #: Seconds for which the work is held until the submission makes a checkpoint.
 CHECKPOINT_SECONDS = 8.0
-NO_TAKEOVER = "the straggler's file was never taken over"
+NO_TAKEOVER = "The straggler's file was not taken over"
 
 
 class Nemesis:
@@ -67,8 +67,8 @@ class Nemesis:
         if self._waited < CHECKPOINT_SECONDS or self._has_saved:
             return self._unmet
         return [
-            f"it makes no checkpoint of its own (BGSAVE): none came in {CHECKPOINT_SECONDS:g} s "
-            "while files were left"
+            "The submission never saved a checkpoint with BGSAVE. The grader paused the job for "
+            f"{CHECKPOINT_SECONDS:g} s to wait for one."
         ]
 
     def look(self, client: int) -> None:
@@ -114,7 +114,7 @@ class Nemesis:
     def _kill(self, client: int) -> bool:
         if found := self._writes.stop_in_commit(client, later=bool(self._done)):
             found.worker.kill()
-            self._note(f"worker {found.worker.pid} killed after its {found.command}")
+            self._note(f"worker {found.worker.pid} killed after sending {found.command}")
         return bool(found)
 
     def _kill_redis(self, client: int) -> bool:
@@ -129,8 +129,10 @@ class Nemesis:
                     self._redis.restart(SIGKILL)
                 finally:
                     found.worker.resume()
-                saved = f"; its checkpoint is from after a worker's {found.command}"
-                self._note(f"Redis killed{saved * self._has_saved}")
+                note = "Redis killed"
+                if self._has_saved:
+                    note += f" and rolled back to just after a worker's {found.command}"
+                self._note(note)
         return bool(found)
 
     def _note_saves(self, start: str, saves: int) -> None:
@@ -180,7 +182,7 @@ class Nemesis:
                 if asking and self._redis.entries().unread >= len(asking):
                     self._stopped, self._unread_at = workers[asking[0]], time.monotonic()
                     self._stopped.suspend()
-                    self._note(f"worker {self._stopped.pid} stopped until others are done")
+                    self._note(f"worker {self._stopped.pid} paused until the other workers finish")
                     return True
         return False
 
@@ -196,11 +198,13 @@ class Nemesis:
         # Its entry has been idle for longer than any other could be.
         idle_ms = 1000 * (now - self._unread_at) - 1
         if not self._had_pending:
-            self._unmet = [f"{NO_TAKEOVER}: no entry was ever pending, as with NOACK"]
+            self._unmet = [f"{NO_TAKEOVER}. No entry was ever pending, which happens with NOACK."]
         elif any(entry["time_since_delivered"] >= idle_ms for entry in self._redis.pending()):
-            reason = f" in {STOPPED_SECONDS:g} s" if has_others else ": all other workers ended"
-            asked = "" if entries.claims else "; nobody asks for it (XAUTOCLAIM)"
-            self._unmet = [f"{NO_TAKEOVER}{reason}{asked}"]
+            when = (
+                f"within {STOPPED_SECONDS:g} s" if has_others else "before the other workers exited"
+            )
+            hint = "" if entries.claims else " No worker called XAUTOCLAIM."
+            self._unmet = [f"{NO_TAKEOVER} {when}.{hint}"]
         self._stopped = None
         with suppress(psutil.NoSuchProcess):
             straggler.resume()

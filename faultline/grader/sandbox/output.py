@@ -53,7 +53,7 @@ class Output:
         """The beginning and the end, without control characters."""
         middle = self._size - 2 * KEPT_BYTES
         if middle > 0:
-            kept = self._head + f"\n[{middle:,} bytes left out]\n".encode() + self._tail
+            kept = self._head + f"\n[{middle:,} bytes omitted]\n".encode() + self._tail
         else:
             kept = self._head + self._tail[max(0, len(self._tail) + KEPT_BYTES - self._size) :]
         lines = kept.decode(errors="replace").replace("\r", "\n")
@@ -105,11 +105,11 @@ def explain_missing(traceback: str) -> str:
     ):
         return ""
     importers = re.findall(r'File ".*?([^/"]+)", line (\d+)', traceback[: missing.start()])
-    by = "{}, line {},".format(*importers[-1]) if importers else "it"
+    by = "Line {1} of {0}".format(*importers[-1]) if importers else "The code"
     name = missing[1]
     if name in STARTER_FILES:
-        return f"{by} imports {name}.py, which is missing: add it from the course's starter code"
-    return f"{by} imports {name}, which is neither a file of the submission nor installed here"
+        return f"{by} imports {name}.py, which is missing. Copy it from the course's starter code."
+    return f"{by} imports {name}, which is not installed and is not part of the submission."
 
 
 def read_as(user: int, path: str, seconds: float) -> Output:

@@ -109,7 +109,7 @@ class RedisService:
                 self.client.ping()
             except RedisError as error:
                 if time.monotonic() > until or not self._runs():
-                    return f"Redis does not answer: {self._endless_function() or error}"
+                    return f"Redis is not responding. {self._endless_function() or error}"
             else:
                 return ""
             time.sleep(0.02)
@@ -119,8 +119,10 @@ class RedisService:
         try:
             running = self.client.function_stats()[1]
         except RedisError as error:
-            return "a Lua script does not end" if "SCRIPT KILL" in str(error) else ""
-        return f"its function {running[1].decode(errors='replace')} does not end" if running else ""
+            return "It is stuck in a Lua script." if "SCRIPT KILL" in str(error) else ""
+        if not running:
+            return ""
+        return f"It is stuck in the Lua function {running[1].decode(errors='replace')}."
 
     def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
         with self.lock:

@@ -39,7 +39,7 @@ def settings(task: Task) -> dict[str, Any]:
         "LOGFILE": LOG,
         "DATA_PATH": data,
         "GLOB": data,
-        "N_FILES": len(_files(task)) * (1 + task.doubled),
+        "N_FILES": len(_files(task)) * (2 if task.doubled else 1),
         "N_WORKERS": normal + crashing + sleeping,
         "N_NORMAL_WORKERS": normal,
         "N_CRASHING_WORKERS": crashing,
@@ -109,7 +109,7 @@ def _copy() -> None:
     except shutil.Error as error:
         path, _, reason = error.args[0][0]
         name = Path(path).relative_to(GIVEN)
-        raise CannotInstall(f"{name} of the submission cannot be copied: {reason}") from None
+        raise CannotInstall(f"Cannot copy {name} from the submission: {reason}") from None
     for path in [*HOME.glob("*.*")]:
         if not os.path.lexists(other := path.with_name(path.name.lower())):
             other.symlink_to(path.name)

@@ -5,19 +5,21 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 FAULTS = {
-    "none": "nothing breaks",
-    "crash": "2 of 8 workers die as soon as they have read an entry, 2 in the middle of a commit",
-    "slow": "2 of 8 workers sleep a second at each entry, and 1 is stopped until others are done",
-    "redis": "Redis is restarted again and again, and killed after the submission's checkpoint",
-    "one-worker": "1 worker does all, and nothing breaks",
-    "stream": "files come while the workers work, of which some crash and some are slow",
+    "none": "no faults",
+    "crash": "2 of 8 workers crash right after reading an entry, and 2 more crash mid-commit",
+    "slow": "2 of 8 workers sleep for a second per entry, and 1 is paused until the rest finish",
+    "redis": "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
+    "one-worker": "a single worker, with no faults",
+    "stream": "files arrive over time, while some workers crash and some are slow",
 }
-#: Those under which nothing breaks.
+#: The entries in FAULTS that do not inject a fault.
 NO_FAULTS = ("none", "one-worker")
-#: The result beside those of the faults, and its question.
-WORDS, WORDS_QUESTION = "words", "without faults, it finds the words that the serial count finds"
-#: The report if there was no moment for any fault.
-MISSED = "no fault: no worker was seen at work while files were left"
+#: The name and description of the tokenization test, which is reported alongside the fault tests.
+WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count"
+#: Reported in place of the list of faults if there was no opportunity to inject one.
+MISSED = "no fault was injected, because the grader never saw a worker processing a file"
+#: The prefix of `Outcome.ended` when the client did not finish in time.
+TIMED_OUT = "The run timed out"
 #: Faults that a submission meets unless others are asked for, and those of each lab.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 LABS = {

@@ -49,7 +49,7 @@ def step(failure):
 def ask(rds, name, *arguments):
     """Call a method, and again if Redis is away: the course's client never meets a killed one."""
     until = time.monotonic() + PATIENCE_SECONDS
-    with step(f"the client calls MyRedis.{name}(), which fails"):
+    with step(f"The client's call to MyRedis.{name}() failed"):
         while True:
             try:
                 return getattr(rds, name)(*arguments)
@@ -60,7 +60,7 @@ def ask(rds, name, *arguments):
 
 
 def load(module, name):
-    with step(f"the client cannot import {name} from {module}.py"):
+    with step(f"The client could not import {name} from {module}.py"):
         return getattr(import_module(module), name)
 
 
@@ -68,12 +68,12 @@ def start_workers(kind, rds):
     flags = [{}] * SETTINGS["N_NORMAL_WORKERS"]
     flags += [{"crash": True}] * SETTINGS["N_CRASHING_WORKERS"]
     flags += [{"slow": True}] * SETTINGS["N_SLEEPING_WORKERS"]
-    with step("the course's client cannot make a WcWorker (--keep-client runs your own)"):
+    with step("The grader's client could not create a WcWorker (use --keep-client to run yours)"):
         taken = inspect.signature(kind).parameters.values()
         takes_rds = any(one.name == "rds" or one.kind is one.VAR_KEYWORD for one in taken)
         shared = {"rds": rds} if OLDER and takes_rds else {}
         workers = [kind(**shared, **own) for own in flags]
-    with step("the client calls WcWorker.create_and_run(), which fails"):
+    with step("The client's call to WcWorker.create_and_run() failed"):
         for worker in workers:
             worker.cpulimit = SETTINGS["N_CPULIMIT"]  # for slow workers that do not sleep
             worker.create_and_run(rds=rds)
@@ -89,7 +89,7 @@ def stream(kind, rds, files):
             ask(rds, "add_file", path)
     while has_unread(rds) or ask(rds, "is_pending"):
         time.sleep(0.1)
-    with step("the client calls WcWorker.kill(), which fails"):
+    with step("The client's call to WcWorker.kill() failed"):
         for worker in workers:
             with suppress(ProcessLookupError):  # some have crashed
                 worker.kill()
@@ -97,7 +97,7 @@ def stream(kind, rds, files):
 
 def has_unread(rds):
     """Return True if no worker has read the last file yet: nothing may be pending then."""
-    with step("the client cannot read the stream through MyRedis.rds"):
+    with step("The client could not read the stream through MyRedis.rds"):
         groups = rds.rds.xinfo_groups(SETTINGS["IN"])
         last = rds.rds.xinfo_stream(SETTINGS["IN"])["last-generated-id"]
     return any(group["last-delivered-id"] != last for group in groups)
@@ -136,7 +136,7 @@ def start_checkpoints(rds):
 
     if os.path.exists("checkpoint.py"):
         create = load("checkpoint", "create_checkpoints")
-        with step("the client calls create_checkpoints(), which fails"):
+        with step("The client's call to create_checkpoints() failed"):
             create(rds, interval)
     elif OLDER and hasattr(rds, "checkpoint"):
         threading.Thread(target=repeat, daemon=True).start()
@@ -156,12 +156,12 @@ def main():
     kind = load("worker", "WcWorker")
     storage = load("myrds" if OLDER and os.path.exists("myrds.py") else "mrds", "MyRedis")
     logging.basicConfig(filename=SETTINGS["LOGFILE"], filemode="w", level=logging.INFO, force=True)
-    with step("the client cannot make a MyRedis"):
+    with step("The client could not create a MyRedis instance"):
         rds = storage()
     files = sorted(filter(os.path.isfile, glob.glob(SETTINGS["DATA_PATH"], recursive=True)))
     (stream if FAULT == "stream" else batch)(kind, rds, files)
     top = ask(rds, "top", 3)
-    with step("MyRedis.top() does not return what the course's client needs, (bytes, count) pairs"):
+    with step("MyRedis.top() must return (bytes, count) pairs"):
         lines = [f"{word.decode()}: {int(count)}" for word, count in top]
     print(*lines, sep="\n")
 
