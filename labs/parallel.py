@@ -1,6 +1,8 @@
-"""Count the words of files with several processes: python3 labs/parallel.py 4 'data/*.csv'
+"""Count the words in a set of files, using several processes.
 
-It prints the same as labs/serial.py.
+Usage: python3 labs/parallel.py 4 'data/*.csv'
+
+The output is the same as that of labs/serial.py.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""Count the words of files, one file after the other: python3 labs/serial.py 'data/*.csv'
+"""Count the words in a set of files, one file at a time.
 
-It prints all words with their counts, the most frequent first.
+Usage: python3 labs/serial.py 'data/*.csv'
+
+Prints every word with its count, starting with the most frequent.
 """
 
 from __future__ import annotations
@@ -13,19 +15,18 @@ from collections.abc import Iterable
 
 
 def count(path: str) -> Counter[str]:
-    """Count the words of a file.
+    """Count the words in a file.
 
-    Of a .csv these are the parts of its column `text` between single spaces; of other files, all
-    that white space separates.
+    For a .csv file, split the `text` column on single spaces. Split any other file on whitespace.
     """
     if not path.endswith(".csv"):
         with open(path, encoding="utf-8") as file:
             return Counter(file.read().split())
-    import pandas as pd  # type: ignore[import-untyped] # noqa: PLC0415 - takes longer than a file
+    import pandas as pd  # type: ignore[import-untyped] # noqa: PLC0415 - slow to import
 
     words: Counter[str] = Counter()
     for text in pd.read_csv(path, lineterminator="\n")["text"]:
-        words.update(str(text).split(" "))  # a missing text is "nan"
+        words.update(str(text).split(" "))  # a missing value becomes "nan"
     return words
 
 
@@ -35,7 +36,7 @@ def files(patterns: Iterable[str]) -> list[str]:
 
 
 def show(total: Counter[str]) -> None:
-    """Print the most frequent words first, equally frequent ones in alphabetical order."""
+    """Print the words in descending order of frequency, breaking ties alphabetically."""
     for word, number in sorted(total.items(), key=lambda item: (-item[1], item[0])):
         print(f"{word}: {number}")
 

@@ -1,1 +1,1 @@
-"""`fab experiment`: answer a question by measuring a temporary cluster. Runs on the controller."""
+"""Experiments that answer a question by measuring a temporary cluster. Runs on the controller."""

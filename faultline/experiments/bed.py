@@ -1,7 +1,7 @@
-"""A cluster of one's own for experiments, with text to count.
+"""A temporary cluster and generated input files for experiments.
 
-Workers may be limited to a few percent of a core each. Then they do not wait for each other on a
-machine with few cores, and a job lasts long enough to break something meanwhile.
+Each worker can be limited to a few percent of a core. This stops workers from competing for CPU on
+small machines, and makes jobs last long enough to inject faults into them.
 """
 
 from __future__ import annotations
@@ -17,32 +17,35 @@ from zlib import crc32
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import write_inventory
 from faultline.experiments import text
-from faultline.experiments.others import Meter
+from faultline.experiments.background_load import Meter
 from faultline.wc_client.hosts import Answer
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import plural
 from wc.core.worker_files import live_workers
 
-#: Percent of a core for each worker of a slow cluster.
+#: The CPU limit for each worker in a slow cluster, as a percentage of one core.
 SLOW = 5
-#: A cluster, unless an experiment asks for another: hosts, workers of each, and their lease.
+#: The default number of hosts, number of workers per host, and lease duration.
 HOSTS, PER_HOST, LEASE_SECONDS = 3, 2, 2
 WORKERS = HOSTS * PER_HOST
-#: Time limit for workers to start, a job to begin, or to recount what Redis has lost, seconds.
-BEGIN_SECONDS = 30.0
-#: Seconds between two looks at a host's files.
+#: How many seconds to wait for workers or a job to start, or for lost splits to be recounted.
+STARTUP_SECONDS = 30.0
+#: How often to poll a host's files, in seconds.
 POLL_SECONDS = 0.02
-#: Settings that say nothing more to readers of a report.
-UNTOLD = ("per_host", "raft_server", "raft_module")
+#: Settings that are not worth listing in a report.
+UNREPORTED_SETTINGS = ("per_host", "raft_server", "raft_module")
 
 
 class Bed:
-    """Provisions its cluster of so many ``workers`` as it is needed, and destroys it at the end.
+    """A test bed that provisions a cluster on demand and destroys it on exit.
 
-    ``folder`` is for text and the inventory, and open to all users; ``quick`` asks for less text
-    and shorter runs; ``scale`` is a factor for all work. ``conditions`` describes text, cluster and
-    limits, for the report. ``meter`` measures others, but not while the bed is prepared.
+    - ``folder``: a world-readable directory for the input files and the inventory.
+    - ``quick``: whether to use less input and shorter runs.
+    - ``scale``: a multiplier for the size of the workload.
+    - ``workers``: the number of workers in the cluster.
+    - ``conditions``: descriptions of the input, cluster and limits, for the report.
+    - ``meter``: measures background CPU load. It is paused during setup.
     """
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
@@ -72,16 +75,17 @@ class Bed:
         return quick if self.quick else full
 
     def tell(self, condition: str) -> None:
-        """Describe something for the report, once."""
+        """Add a detail about the setup to the report, ignoring duplicates."""
         if condition not in self.conditions:
             self.conditions.append(condition)
 
-    # Text to count.
+    # Input files.
 
     def text(self, megabytes: float, sizes: Sequence[float] = (1,) * 16) -> str:
-        """Generate text files with these relative sizes, if missing, and return their pattern.
+        """Return a glob for text files with the given relative sizes, generating them if needed.
 
-        There is more text if work had ended before a fault.
+        The total size is multiplied by ``scale``, which grows if a job finishes before a fault can
+        affect it.
         """
         megabytes *= self.scale
         self.tell(f"{megabytes:,g} MB of text in {plural(len(sizes), 'file')}")
@@ -90,23 +94,24 @@ class Bed:
             return text.make(folder, megabytes, sizes)
 
     def delete_text(self) -> None:
-        """Delete all text: an experiment may need gigabytes."""
+        """Delete the generated files, which can take up several gigabytes."""
         for folder in self.folder.glob("text-*"):
             shutil.rmtree(folder)
 
     def long_text(self) -> str:
-        """Return the pattern of text for which slow workers need some seconds.
+        """Return a glob for input that keeps slow workers busy for several seconds.
 
-        Many files need more of their time than much text, which `verify` has to read as well.
+        It uses many small files instead of a large amount of text, which would also slow down
+        `verify`.
         """
         return self.text(self.pick(120, 240), (1,) * int(self.pick(800, 1600)))
 
     # The cluster.
 
     def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: dict[str, Any]) -> None:
-        """Provision a cluster with these inventory tables, unless it has them.
+        """Provision a cluster with the given inventory tables, or reuse it if nothing changed.
 
-        ``slow`` limits its workers to SLOW percent of a core.
+        If ``slow`` is true, each worker is limited to SLOW percent of a core.
         """
         settings = {"slow": slow, "hosts": hosts, **tables}
         workers = {
@@ -117,7 +122,11 @@ class Bed:
         self.workers = hosts * workers["per_host"]
         self.tell(f"{hosts} hosts with {plural(workers['per_host'], 'worker')} each")
         for table, values in tables.items():
-            named = [f"{key} = {value}" for key, value in values.items() if key not in UNTOLD]
+            named = [
+                f"{key} = {value}"
+                for key, value in values.items()
+                if key not in UNREPORTED_SETTINGS
+            ]
             if named:
                 self.tell(f"[{table}] {', '.join(named)}")
         if slow:
@@ -132,13 +141,13 @@ class Bed:
         accepted = self.inventory.read_text("utf-8") if self._provisioned else ""
         write_inventory(self.inventory, self.name, tables, hosts)
         was_slow = (self._provisioned or {}).get("slow", False)
-        self._provisioned = {"slow": was_slow}  # incomplete, should this be interrupted
+        self._provisioned = {"slow": was_slow}  # marks it as incomplete if we are interrupted
         if was_slow:
-            self.fab("restore-worker")  # otherwise restarted workers would begin as slowly
+            self.fab("restore-worker")  # otherwise the CPU limit would slow down worker restarts
         try:
             self.fab("provision")
         except CommandError:
-            if accepted:  # `destroy` needs an inventory that is accepted
+            if accepted:  # `destroy` needs a valid inventory
                 self.inventory.write_text(accepted, "utf-8")
             raise
         self._await_workers()
@@ -147,13 +156,14 @@ class Bed:
             self.fab("slow-worker", "--all", *limit)
 
     def _await_workers(self) -> None:
-        """Wait until all workers have started, or for BEGIN_SECONDS.
+        """Wait up to STARTUP_SECONDS for all workers to start.
 
-        Otherwise the first job's time includes their start, which takes slow workers seconds.
+        Slow workers take several seconds to start, which would otherwise be added to the first
+        job's time.
         """
         inventory = open_inventory(str(self.inventory))
         folders = [Path(inventory.folder(host), "jobs") for host in inventory.hosts]
-        until = time.monotonic() + BEGIN_SECONDS
+        until = time.monotonic() + STARTUP_SECONDS
         while sum(len(live_workers(jobs)) for jobs in folders) < self.workers:
             if time.monotonic() > until:
                 break
@@ -167,8 +177,8 @@ class Bed:
             self._provisioned = None
 
     def fab(self, *words: str, codes: Sequence[int] = (0,)) -> Answer:
-        """Run a command, and return its answer.
+        """Run a `fab` command and return its JSON output.
 
-        Raises CommandError unless it exits with one of ``codes``.
+        Raises CommandError if the exit code is not in ``codes``.
         """
         return self._cluster.run(*words, codes=codes)

@@ -1,4 +1,4 @@
-"""The operations of `experiments`, `experiment` and `report`."""
+"""The `experiments`, `experiment` and `report` commands."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any, TypedDict
 
 from faultline.dispatch.temporary_cluster import enter_place_of_hosts
-from faultline.experiments import own
+from faultline.experiments import custom
 from faultline.experiments import report as pages
+from faultline.experiments.background_load import mark_this_process
 from faultline.experiments.figures import Result, answer
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
-from faultline.experiments.others import mark_this_process
 from faultline.experiments.running import answers, as_dict, run, stored
 from faultline.experiments.theory import explanation
 from provision.reporting.exit_codes import CommandError, UsageError
@@ -27,18 +27,18 @@ from provision.reporting.result import Listener, reasons
 from provision.reporting.result import Result as Outcome
 from provision.system_programs import is_linux
 
-#: Current names of experiments, by their former ones.
-FORMER = {"thief": "duplicate-commits"}
+#: Maps the old names of renamed experiments to their current names.
+RENAMED = {"thief": "duplicate-commits"}
 
 
 class Questions(TypedDict):
-    """Each has "name", "lab" and "question"."""
+    """The available experiments, each with the keys "name", "lab" and "question"."""
 
     experiments: list[dict[str, str]]
 
 
 class Report(TypedDict):
-    """``results``: each Result (experiments/figures.py), as `running.as_dict` has it."""
+    """The path of the HTML report, and each experiment's result (see `running.as_dict`)."""
 
     page: str
     results: list[dict[str, Any]]
@@ -46,7 +46,7 @@ class Report(TypedDict):
 
 @dataclass(frozen=True)
 class Plan:
-    """``runs``: the number of each arm. ``seed`` sets their order."""
+    """Options for an experiment. Each arm runs ``runs`` times, in an order set by ``seed``."""
 
     folder: Path
     quick: bool
@@ -73,26 +73,26 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, A
         f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
         ".json."
     )
-    lines = [*_told(results[0]), files]
+    lines = [*_summary(results[0]), files]
     return Outcome(as_dict(results[0]), lines, " ".join(results[0].wrong))
 
 
-def _told(result: Result) -> list[str]:
+def _summary(result: Result) -> list[str]:
     return [*filter(None, (result.question, answer(result), explanation(result)))]
 
 
 def _select(name: str) -> Experiment:
-    """Return the experiment with a name, or that of a user's file. Raises CommandError."""
+    """Look up a built-in experiment, or load one from a .py file. Raises CommandError."""
     declared = all_experiments()
     if name.endswith(".py"):
-        experiment = own.load(name)
+        experiment = custom.load(name)
         if experiment.name in declared:
             raise UsageError(
                 f"{name}: A built-in experiment is already named {experiment.name}. Rename your "
                 "function."
             )
         return experiment
-    name = FORMER.get(name, name)
+    name = RENAMED.get(name, name)
     if name not in declared:
         similar = difflib.get_close_matches(name, declared, 2)
         hint = "Run `fab experiments` to list the available ones."
@@ -110,7 +110,7 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
     if failed:
         listener.warn("Run the same command again to retry the failed experiments.")
     page = f"{plan.folder}/report.html"
-    lines = ["\n  ".join(_told(result)) for result in results]
+    lines = ["\n  ".join(_summary(result)) for result in results]
     lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
     facts = Report(page=page, results=[as_dict(result) for result in results])
     wrong = " ".join(reason for result in results for reason in result.wrong)
@@ -120,9 +120,9 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
 def _run(
     selected: Sequence[Experiment], plan: Plan, listener: Listener, *, again: bool
 ) -> tuple[list[Result], dict[str, CommandError]]:
-    """Return the results, and the errors of experiments without one, by name.
+    """Run the selected experiments and return the results, plus any errors by experiment name.
 
-    ``again`` repeats experiments that are complete.
+    Complete stored results are reused unless ``again`` is true.
     """
     folder, quick, number, start = astuple(plan)
     if is_linux():
@@ -143,7 +143,7 @@ def _run(
             ):
                 place = f"{position}/{len(selected)} " if len(selected) > 1 else ""
                 try:
-                    with own.errors_of(item.file):
+                    with custom.errors_of(item.file):
                         result = run(item, lab, folder, number, start, partial(_show, show, place))
                 except CommandError as error:
                     failed[item.name] = error
@@ -156,7 +156,7 @@ def _run(
 
 
 def _write_page(folder: Path) -> None:
-    """Write a page with all complete experiments, in the order of the labs, then the user's own."""
+    """Write a report of all completed experiments, with the built-in ones first."""
     names = all_experiments()
     others = sorted(path.stem for path in folder.glob("*.json") if path.stem not in names)
     results = [stored(folder, name) for name in (*names, *others)]

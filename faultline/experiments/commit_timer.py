@@ -1,6 +1,7 @@
-"""Time a worker's commits on a host: `python -c SOURCE CONFIG JOB`. Prints their median, ms.
+"""Print the median time that a commit takes on this host, in milliseconds.
 
-The job is a name that no driver knows, so nothing else reads or repairs it.
+Run it as `python -c SOURCE CONFIG JOB`. JOB must be a name that no driver uses, so that nothing
+else reads or repairs its data.
 """
 
 import statistics
@@ -17,7 +18,7 @@ from wc.worker.commit_variants import Deltas
 from wc.worker.committer import Committer
 from wc.worker.crash_points import CrashPoints
 
-#: Commits one after the other, and the different words in each.
+#: The number of commits to time, and the number of distinct words in each.
 COMMITS, WORDS = 15, 100
 
 

@@ -1,7 +1,7 @@
-"""The effects of faults: how much work was left when they came, as the run's own history has it.
+"""Use a run's recorded events to check that each fault was injected while there was work left.
 
-Workers share their queues, so none is idle while there are more splits than workers. One that is
-slowed, stopped or killed then had some of the work.
+Workers share their queues, so they are all busy as long as there are more splits than workers. A
+fault that hits a worker during that time must have affected the job.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from faultline.runs.folder import Run
 from faultline.wc_client.hosts import Answer
 from provision.reporting.formats import plural
 
-#: Names of the inputs of each kind of run.
+#: What each kind of run calls its inputs.
 UNITS = {"job": "split", "stream": "file"}
 
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault that was begun: its command as typed after `fab`, and the answer."""
+    """An injected fault, with its command line (without `fab`) and the command's JSON output."""
 
     command: str
     answer: Answer
@@ -38,7 +38,7 @@ class Fault:
 
 
 def effect(fault: Fault, run: Run, workers: int) -> str:
-    """Describe what a fault met in a run of so many workers; "" if it came too late for them."""
+    """Describe how a fault affected a run, or return "" if it came too late to have an effect."""
     lines = (run.path / "events.jsonl").read_text().splitlines()
     events: list[dict[str, Any]] = [json.loads(line) for line in lines]
     kind = KINDS[fault.kind]
@@ -53,7 +53,7 @@ def effect(fault: Fault, run: Run, workers: int) -> str:
 
 
 def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
-    """Return the inputs that were left when the target was broken; 0 if the run had ended."""
+    """Return how many inputs were left when the fault hit its target, or 0 if the run was over."""
     name = target.get("id", kind.id(target["target"], ""))
     return max(
         (

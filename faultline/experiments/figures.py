@@ -1,4 +1,4 @@
-"""The figures of an experiment, and the answer computed from them."""
+"""Store an experiment's measurements and derive the answer to its question."""
 
 from __future__ import annotations
 
@@ -12,18 +12,23 @@ from faultline.experiments.labels import UNITS, arm_name
 from provision.reporting.formats import format_list, plural, sentence
 
 Yes = Literal["higher", "lower", "right"]
-#: Wanted confidence level of an interval. Fewer than six runs cannot reach it.
+#: The target confidence level for intervals. Reaching it takes at least six runs.
 CONFIDENCE = 0.95
-#: Reasons that begin so leave open if a result was right.
+#: The prefix for problems that make a run inconclusive rather than wrong.
 UNKNOWN = "unknown"
-#: Ratios below this count as no difference; a clear one is enough from LEAST on.
-SAME, LEAST = 1.1, 1.05
-#: A run is disturbed if others take more than this share of the processors (docs/labs.md).
+#: Ratios below MIN_RATIO are treated as no difference. If the whole confidence interval is above 1,
+#: the threshold drops to MIN_CLEAR_RATIO.
+MIN_RATIO, MIN_CLEAR_RATIO = 1.1, 1.05
+#: A run is "disturbed" if other programs use more than this fraction of the CPU (docs/labs.md).
 BUSY = 0.1
 
 
 class Expected(TypedDict):
-    """Theory's bounds for an arm's "ratio" to its base or for its "figure", or only a direction."""
+    """The prediction for one arm of an experiment.
+
+    The bounds apply either to the arm's ratio to its baseline ("ratio") or to the measured value
+    ("figure"). The kinds "higher" and "lower" predict only a direction.
+    """
 
     kind: Literal["ratio", "figure", "higher", "lower"]
     low: float | None
@@ -32,17 +37,20 @@ class Expected(TypedDict):
 
 @dataclass
 class Result:
-    """The result of an experiment, as stored.
+    """The stored result of an experiment.
 
-    ``figures`` has one for each run, by arm; ``base``, the arm with which each other arm is
-    compared; ``effects``, what the faults of each run met; ``wrong``, the reasons why some results
-    do not count; ``timelines``, the file name of the picture of each arm's last run.
-    ``conditions`` has the text, the cluster and its limits; ``scale``, the factor by which the work
-    was increased so that it lasted until the faults. ``file`` declares an experiment of the user's;
-    ``compared`` says that counts were compared with serial ones. ``others`` has, for each figure,
-    the share of the processors that others took, or None if that was not measured; ``repeated``
-    counts disturbed runs that were replaced. ``why`` is the theory, and ``expected`` what it
-    predicts, by arm.
+    - ``figures``: each arm's measurements, one per run.
+    - ``base``: the baseline arm that each arm is compared with.
+    - ``effects``: how the faults affected each run.
+    - ``wrong``: one explanation per invalid run, prefixed with the arm's label.
+    - ``timelines``: the file name of the timeline chart for each arm's last run.
+    - ``conditions``: descriptions of the input, the cluster and its limits.
+    - ``scale``: how much the workload was scaled up so that the faults would affect it.
+    - ``file``: the source file of a custom experiment.
+    - ``compared``: whether the counts were checked against a serial count.
+    - ``others``: the background CPU load during each run, or None if it was not measured.
+    - ``repeated``: how many runs were repeated because of background load.
+    - ``why``, ``expected``: the theory, and its prediction for each arm.
     """
 
     name: str
@@ -79,12 +87,12 @@ class Result:
 
     @property
     def shares(self) -> list[float]:
-        """All that was measured of ``others``."""
+        """The background CPU load of every run in which it was measured."""
         return [share for shares in self.others.values() for share in shares if share is not None]
 
     @property
     def disturbed(self) -> list[tuple[int, str]]:
-        """The round and the arm of each disturbed run."""
+        """The (round, arm) pairs of the runs that had too much background load."""
         return [
             (number, label)
             for label, shares in self.others.items()
@@ -94,7 +102,10 @@ class Result:
 
     @property
     def is_withheld(self) -> bool:
-        """True if disturbed runs forbid an answer. Counts are right or wrong on any machine."""
+        """Whether there was too much background load to answer a performance question.
+
+        Correctness questions can be answered even on a busy machine.
+        """
         return self.yes != "right" and bool(self.disturbed)
 
     @property
@@ -107,7 +118,7 @@ class Result:
         return arm_name(self.name, label)
 
     def counts(self, label: str) -> bool:
-        """Return True if all results of an arm count."""
+        """Return whether all of an arm's runs are valid."""
         return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
 
     @classmethod
@@ -117,7 +128,7 @@ class Result:
 
 
 class Interval(NamedTuple):
-    """A confidence interval; ``level`` is 0 if there is none."""
+    """A confidence interval. ``level`` is 0 if there is too little data to compute one."""
 
     low: float
     high: float
@@ -125,10 +136,11 @@ class Interval(NamedTuple):
 
 
 def interval(values: Sequence[float]) -> Interval:
-    """Return the interval of a median between two of the values, and its exact confidence level.
+    """Return a confidence interval for the median, with its exact confidence level.
 
-    That level follows from the sign test, whatever the distribution is. The interval is the
-    narrowest one with at least CONFIDENCE, or else the widest.
+    The level comes from the sign test, so it holds for any distribution. The bounds are two of the
+    values, chosen to give the narrowest interval that reaches CONFIDENCE. If no interval does, the
+    full range is used.
     """
     ordered, number = sorted(values), len(values)
 
@@ -140,7 +152,7 @@ def interval(values: Sequence[float]) -> Interval:
 
 
 class Comparison(NamedTuple):
-    """The ratio of an arm's figures to those of its base; ``found`` answers the question."""
+    """The ratio between an arm and its baseline. ``found`` is the answer for this arm."""
 
     label: str
     base: str
@@ -150,9 +162,10 @@ class Comparison(NamedTuple):
 
 
 def compare(result: Result) -> list[Comparison]:
-    """Compare each arm with its base, run by run, as a disturbance affects both.
+    """Compare each arm with its baseline.
 
-    Arms with a result that does not count are left out, and all if the answer is withheld.
+    Runs are paired by round, because background load tends to affect both alike. Arms with an
+    invalid run are skipped, and the list is empty if the machine was too busy.
     """
     if result.is_withheld:
         return []
@@ -168,19 +181,19 @@ def compare(result: Result) -> list[Comparison]:
 
 
 def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "not clear"]:
-    """Return if a ratio is clearly "higher" or "lower" than 1, as ``yes`` asks."""
+    """Decide whether a ratio clearly differs from 1 in the direction given by ``yes``."""
     low, high = limits.low, limits.high
     if yes == "lower":
         ratio, low, high = (1 / value if value else inf for value in (ratio, high, low))
     if not limits.level:  # one run
-        return "yes" if ratio >= SAME else "no"
-    if low > 1 and ratio >= LEAST:
+        return "yes" if ratio >= MIN_RATIO else "no"
+    if low > 1 and ratio >= MIN_CLEAR_RATIO:
         return "yes"
-    return "no" if high < SAME else "not clear"
+    return "no" if high < MIN_RATIO else "not clear"
 
 
 def answer(result: Result) -> str:
-    """Answer with yes or no, each arm's median, and if all counts were right."""
+    """Summarize the conclusion, each arm's median, and whether the counts were correct."""
     if not result.done:
         return "Nothing has been measured yet."
     parts = [f"Completed {plural(result.done, 'run')} so far."]
@@ -201,7 +214,7 @@ def answer(result: Result) -> str:
 
 
 def conclusion(result: Result) -> str:
-    """Answer the question, arm by arm where they differ. "" if a result has no such question."""
+    """Answer the experiment's question, or return "" if it is not a yes/no question."""
     if result.yes == "right":
         if not result.compared:
             return "No answer: the experiment did not verify any counts."
@@ -225,7 +238,7 @@ def conclusion(result: Result) -> str:
 
 
 def verdict_of_counts(result: Result) -> Literal["yes", "no", "not clear"]:
-    """Return if all counts were right."""
+    """Return whether the counts were correct in every run."""
     if any(f": {UNKNOWN}: " not in reason for reason in result.wrong):
         return "no"
     return "yes" if result.compared and not result.wrong else "not clear"
@@ -239,8 +252,8 @@ def _busy(result: Result) -> str:
     )
 
 
-def manner(unit: str) -> str:
-    """Return the word after "times as"."""
+def ratio_adjective(unit: str) -> str:
+    """Return the adjective for a ratio in this unit, as in "2 times as long"."""
     return "long" if unit.startswith("seconds") else "high"
 
 
@@ -248,7 +261,7 @@ def _ratio_text(result: Result, item: Comparison, *, with_base: bool) -> str:
     arm, base = result.arm_name(item.label), result.arm_name(item.base)
     if item.ratio == inf:
         return f'the result was 0 for "{base}" but not for "{arm}"'
-    if manner(result.unit) == "long":
+    if ratio_adjective(result.unit) == "long":
         text = f'"{arm}" took {format_ratio(item.ratio)} times as long'
         baseline = f' as "{base}"'
     else:
@@ -286,10 +299,10 @@ def format_ratio(value: float) -> str:
 
 
 def format_share(share: float) -> str:
-    """Format a share as percent, rounded up: one above BUSY must not look like it."""
+    """Format a fraction as a percentage, rounding up so that a value over BUSY is shown as such."""
     return f"{ceil(round(100 * share, 1))}%"
 
 
 def format_number(value: float) -> str:
-    """Format a number: whole from 100 on, else with three significant digits."""
+    """Format a number with three significant digits, or as an integer if it is 100 or more."""
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"

@@ -1,6 +1,6 @@
-"""The test bed of experiments: jobs and streams on a cluster of their own, and faults meanwhile.
+"""Run jobs and streams on an experiment's cluster, and inject faults into them.
 
-All of these are the commands that people type.
+Everything goes through the same commands that a user would run.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
-from faultline.experiments.bed import BEGIN_SECONDS, POLL_SECONDS, SLOW, Bed
+from faultline.experiments.bed import POLL_SECONDS, SLOW, STARTUP_SECONDS, Bed
 from faultline.experiments.effects import Fault, effect
 from faultline.experiments.figures import UNKNOWN
 from faultline.experiments.theory import Expectations
@@ -25,20 +25,25 @@ from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
 
-#: Largest factor by which the work is increased until faults meet it.
-MOST_SCALE = 8
+#: The most that a workload is scaled up when jobs finish before their faults are injected.
+MAX_SCALE = 8
 
 
 class FaultMissed(CommandError):
-    """The work was over before a fault could affect it; more work is needed."""
+    """The job finished before a fault could affect it, so it needs a larger workload."""
 
 
 class LabCluster(Bed):
-    """Measures on its cluster.
+    """The cluster on which an experiment takes its measurements.
 
-    Of the latest measurement, ``wrong`` has the reasons why it does not count; ``effects``, what
-    each fault met; ``timeline``, the PNG of a stream; ``compared`` says that its counts were
-    compared with serial ones. ``why`` and ``expected`` are what `explain` was told.
+    These attributes describe the latest run:
+
+    - ``wrong``: the problems that make the run invalid.
+    - ``effects``: how each fault affected the run.
+    - ``timeline``: a PNG of the timeline, if the run was a stream.
+    - ``compared``: whether the counts were checked against a serial count.
+
+    ``why`` and ``expected`` are set by `explain`.
     """
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
@@ -54,7 +59,7 @@ class LabCluster(Bed):
         self._printed: dict[str, bytes] = {}
 
     def reset(self) -> None:
-        """Destroy the cluster, and discard the latest results: after an error, or at the end."""
+        """Destroy the cluster and discard the latest results. Called after an error and on exit."""
         self.wrong.clear()
         self.effects.clear()
         self._faults.clear()
@@ -62,32 +67,33 @@ class LabCluster(Bed):
         super().reset()
 
     def explain(self, why: str, expected: Expectations | None = None) -> None:
-        """State the theory in two sentences, and what it expects of some arms (theory.py)."""
+        """Set a two-sentence explanation and optional per-arm predictions (see theory.py)."""
         self.why, self.expected = why, expected or {}
 
     def missed(self, fault: str) -> None:
-        """Note that a fault came too late. Raises FaultMissed if more work may help.
+        """Record that a fault was injected too late to affect the job.
 
-        A count that was wrong is no reason to begin again.
+        Raises FaultMissed to restart the experiment with more input, unless the input is already at
+        its maximum or a restart would hide a wrong count.
         """
         reason = f"The job finished before `fab {fault}` could affect it."
-        if self.scale < MOST_SCALE and not self.wrong:
+        if self.scale < MAX_SCALE and not self.wrong:
             raise FaultMissed(reason)
         self.wrong.append(f"{UNKNOWN}: {reason}")
 
-    # Faults, each a command as typed after `fab`.
+    # Faults. Each one is specified as a command line without the leading `fab`.
 
     def inject(self, fault: str) -> None:
-        """Break something. `check_faults` then finds what it met."""
+        """Inject a fault. Call `check_faults` later to confirm that it affected the job."""
         began = Fault(fault, self.fab(*fault.split()))
-        if began.targets:  # otherwise it healed something
+        if began.targets:  # commands that heal a fault have no targets
             self._faults.append(began)
 
     def inject_during(self, job: str, faults: Sequence[str]) -> None:
-        """Break something as soon as a job, which another command starts, has begun."""
+        """Wait for another command to start the job, then inject the faults."""
         inventory = open_inventory(str(self.inventory))
         recording = Path(inventory.folder(inventory.hosts[0]), "jobs", job, "samples.jsonl")
-        until = time.monotonic() + BEGIN_SECONDS
+        until = time.monotonic() + STARTUP_SECONDS
         while faults and not recording.exists() and time.monotonic() < until:
             time.sleep(POLL_SECONDS)
         for fault in faults:
@@ -95,7 +101,7 @@ class LabCluster(Bed):
 
     @contextmanager
     def broken(self, fault: str, heal: str) -> Iterator[None]:
-        """Break something meanwhile."""
+        """Keep a fault active for the duration of a `with` block."""
         self.inject(fault)
         try:
             yield
@@ -103,14 +109,17 @@ class LabCluster(Bed):
             self.fab(*heal.split())
 
     def straggler(self, percent: float) -> AbstractContextManager[None]:
-        """Limit one of the slow workers to ``percent`` of the others' speed meanwhile."""
+        """Temporarily limit one worker in a slow cluster to ``percent`` of its usual speed."""
         if percent == 100:
             return nullcontext()
         limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
         return self.broken(f"{limit} {SLOW * percent / 100:g}", f"{limit} {SLOW}")
 
     def check_faults(self, job: str) -> None:
-        """Note what each fault since the last call met in a job. Raises FaultMissed."""
+        """Record how the faults injected since the last call affected a job.
+
+        Raises FaultMissed if one of them came too late.
+        """
         faults, self._faults = self._faults, []
         if not faults:
             return
@@ -121,7 +130,7 @@ class LabCluster(Bed):
             else:
                 self.missed(fault.command)
 
-    # Jobs and streams, under faults.
+    # Jobs and streams.
 
     def job(
         self,
@@ -131,10 +140,11 @@ class LabCluster(Bed):
         heal: str = "",
         under_way: bool = False,
     ) -> Answer:
-        """Count files, verify the counts, and return what `start-job --json` prints at the end.
+        """Run a job, verify its counts, and return the final output of `start-job --json`.
 
-        ``faults`` run during the job, ``heal`` at its end. With ``under_way`` they wait for the
-        first counts: until then, workers may hold no split, and Redis has nothing to lose.
+        The ``faults`` commands run during the job, and the ``heal`` command runs after it. Set
+        ``under_way`` to delay the faults until the first counts are committed. Before that, workers
+        may not have claimed a split yet, and Redis has no counts to lose.
         """
         name = self.new_name()
         self.fab("start-job", "--input", pattern, "--name", name, *options, "--no-wait")
@@ -145,13 +155,13 @@ class LabCluster(Bed):
         answer = self.fab("start-job", "--name", name, "--top", "0")
         if heal:
             self.fab(*heal.split())
-            # The last fault may have undone counts just now: wait until they are there again.
+            # The last fault may have just rolled back some counts. Wait for them to be recounted.
             self.await_end(name)
         self.end(name)
         return answer
 
     def end(self, name: str) -> None:
-        """Verify a job or stream that has ended, delete it, and check its faults."""
+        """Verify and delete a finished job or stream, and check that its faults took effect."""
         with self.meter.paused():
             self.verify(name)
             self.fab("delete-job", "--job", name)
@@ -160,20 +170,20 @@ class LabCluster(Bed):
     def seconds(
         self, pattern: str, *options: str, faults: Sequence[str] = (), heal: str = ""
     ) -> float:
-        """Return the duration of such a job, seconds."""
+        """Run and verify a job, and return its duration in seconds."""
         return float(self.job(pattern, *options, faults=faults, heal=heal)["seconds"])
 
     def stream(self, rate: float, *options: str, faults: Sequence[str] = ()) -> Answer:
-        """Stream small files, verify the counts, and return what `stream --json` prints at the end.
+        """Stream small files, verify the counts, and return the output of `stream --json`.
 
-        ``faults`` run once it has begun.
+        The ``faults`` are injected as soon as the stream has started.
         """
         name, length = self.new_name(), self.pick(6, 12) * self.scale
         self.tell(f"a stream of {rate:g} files per second for {length:g} s")
         pattern = self.text(0.2, (1,) * 200)
         words = ["stream", "--input", pattern, "--loop", "--rate", str(rate), "--name", name]
         words += ["--duration", str(length), "--top", "0", *options]
-        codes = (0, 1) if "shed" in options else (0,)  # 1: some files were dropped
+        codes = (0, 1) if "shed" in options else (0,)  # 1 means that some files were dropped
         with ThreadPoolExecutor(1) as background:
             running = background.submit(self.fab, *words, codes=codes)
             self.inject_during(name, faults)
@@ -191,24 +201,24 @@ class LabCluster(Bed):
         return f"{self.name}-{self._jobs}"
 
     def await_counts(self, name: str) -> None:
-        """Wait until a job has counted something, or for BEGIN_SECONDS."""
+        """Wait up to STARTUP_SECONDS for a job to commit its first split."""
         self._await(name, "applied")
 
     def await_end(self, name: str) -> None:
-        """Wait until the replicas that answer have a complete job, or for BEGIN_SECONDS."""
+        """Wait up to STARTUP_SECONDS for a job to be complete on the reachable replicas."""
         self._await(name, "complete")
 
     def _await(self, name: str, figure: str) -> None:
-        until = time.monotonic() + BEGIN_SECONDS
+        until = time.monotonic() + STARTUP_SECONDS
         while time.monotonic() < until:
             job = self.fab("status", "--job", name, codes=(0, 1, 2)).get("job")
             if job and job[figure]:
                 break
 
     def script(self, name: str, pattern: str, *arguments: str) -> float:
-        """Run a program in labs/, and return its seconds.
+        """Run a script from labs/ and return its duration in seconds.
 
-        Every program must print the same for the same files.
+        The run is invalid if its output differs from that of an earlier run on the same files.
         """
         began = time.monotonic()
         command = [sys.executable, str(DATA / "labs" / name), *arguments, pattern]
@@ -220,7 +230,7 @@ class LabCluster(Bed):
         return seconds
 
     def commit_ms(self, name: str) -> float:
-        """Return the median time of a worker's commit on a host, ms."""
+        """Measure the median commit time on a host, in milliseconds."""
         inventory = open_inventory(str(self.inventory))
         host = inventory.host(name)
         folder = inventory.folder(host)
@@ -231,7 +241,7 @@ class LabCluster(Bed):
             return float(hosts.connector(host).run(command, user=user, timeout=60).stdout)
 
     def verify(self, name: str) -> None:
-        """Compare every count with a serial one, and note in ``wrong`` if some differ."""
+        """Check a job against a serial count, and record any failure in ``wrong``."""
         self.compared = True
         with self.meter.paused():
             answer = self.fab("verify", "--job", name, codes=(0, 1, 2))

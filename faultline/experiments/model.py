@@ -1,4 +1,4 @@
-"""An experiment: a question, and arms whose figures answer it with yes or no."""
+"""Define experiments, which answer a yes/no question by comparing variants called arms."""
 
 from __future__ import annotations
 
@@ -10,23 +10,24 @@ from typing import get_args
 from faultline.experiments.figures import Yes
 from faultline.experiments.lab import LabCluster
 
-#: One measurement: a figure in the experiment's unit. Raises CommandError.
+#: A function that takes one measurement, in the experiment's unit. It may raise CommandError.
 Measure = Callable[[], float]
-#: Measurements by label. The others are compared with the first one; each mapping of a sequence is
-#: such a group of its own.
+#: Maps each arm's label to its measurement function. The first arm is the baseline. Use a sequence
+#: of mappings to define several groups, each with its own baseline.
 Arms = Mapping[str, Measure] | Sequence[Mapping[str, Measure]]
-#: The labs, in their order; each is a module of ``experiments/questions``.
+#: The modules in ``experiments/questions``, in course order.
 LABS = ("lab0", "lab1", "lab2", "lab3", "lab4", "lab5", "mapreduce")
-#: The lab of experiments that are declared elsewhere.
+#: The heading under which custom experiments are listed.
 OWN = "Your own questions"
 
 
 @dataclass(frozen=True)
 class Experiment:
-    """A declared experiment.
+    """An experiment defined with the `experiment` decorator.
 
-    ``unit`` names what its figures measure. ``speed_up`` says that they are efficiencies of
-    numbers of workers, which its labels begin with. ``file`` is "" for the labs' experiments.
+    ``unit`` is the unit of its measurements. If ``speed_up`` is true, the measurements are parallel
+    efficiencies, and each arm's label starts with its number of workers. ``file`` is empty for
+    built-in experiments.
     """
 
     name: str
@@ -42,10 +43,11 @@ class Experiment:
 def experiment(
     lab: str = OWN, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
 ) -> Callable[[Callable[[LabCluster], Arms]], Experiment]:
-    """Declare a function as an experiment, which has its name. Its docstring is the question.
+    """Turn a function into an experiment of the same name, using its docstring as the question.
 
-    The answer is yes if figures are ``yes``: "higher" or "lower" than those of the first arm, or
-    "right", whatever they are. Raises ValueError.
+    With ``yes`` set to "higher" or "lower", the answer is yes if an arm's measurements are higher
+    or lower than the first arm's. With "right", the answer is yes if all counts are correct. Raises
+    ValueError for any other value, or if the docstring is missing.
     """
     if yes not in get_args(Yes):
         raise ValueError(
@@ -68,11 +70,11 @@ def groups(arms: Arms) -> list[Mapping[str, Measure]]:
 
 
 def all_experiments() -> dict[str, Experiment]:
-    """Return all experiments of the labs by name, in their order."""
+    """Return the built-in experiments in course order, keyed by name."""
     modules = [import_module(f"faultline.experiments.questions.{lab}") for lab in LABS]
     return {item.name: item for module in modules for item in declared(vars(module))}
 
 
 def declared(names: Mapping[str, object]) -> list[Experiment]:
-    """Return the experiments among a module's names."""
+    """Return the experiments in a module's namespace."""
     return [value for value in names.values() if isinstance(value, Experiment)]

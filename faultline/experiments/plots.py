@@ -1,4 +1,4 @@
-"""Pictures of an experiment: a bar for each arm and a dot for each run, or a speed-up."""
+"""Charts for experiment reports."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ FORMATS = ("png", "svg")
 
 
 def draw(result: Result, folder: Path) -> None:
-    """Write the picture of a result in each of FORMATS."""
+    """Save a result's chart as both PNG and SVG."""
     figure = _speed_up(result) if result.speed_up else _bars(result)
     for suffix in FORMATS:
         figure.savefig(folder / f"{result.name}.{suffix}")
 
 
 def _bars(result: Result) -> Figure:
-    from matplotlib.figure import Figure  # noqa: PLC0415 - it takes long to import
+    from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
 
     labels = list(result.figures)[::-1]
     figure = Figure(figsize=(8, 0.8 + 0.38 * len(labels)), dpi=110, layout="constrained")
@@ -39,8 +39,8 @@ def _bars(result: Result) -> Figure:
 
 
 def _speed_up(result: Result) -> Figure:
-    """Draw efficiencies, and the speed-ups that follow from them, beside their ideals."""
-    from matplotlib.figure import Figure  # noqa: PLC0415 - it takes long to import
+    """Plot the measured and ideal speed-up and efficiency against the number of workers."""
+    from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
 
     workers = [int(label.split()[0]) for label in result.figures]
     figure = Figure(figsize=(8, 3.6), dpi=110, layout="constrained")

@@ -1,4 +1,4 @@
-"""All answers on one page that needs no network, and in one file of Markdown."""
+"""Write experiment results as a self-contained HTML page and as Markdown."""
 
 from __future__ import annotations
 
@@ -37,12 +37,12 @@ th {{ text-align: left }}
 <body>{body}</body></html>
 """
 TITLE = "Experiment results"
-#: Width of paragraphs in Markdown, characters.
+#: The column at which Markdown paragraphs are wrapped.
 WIDTH = 115
 
 
 def write(folder: Path, results: Sequence[Result]) -> None:
-    """Write report.html, report.md, and the pictures of each experiment."""
+    """Write report.html, report.md and each experiment's charts."""
     for result in results:
         plots.draw(result, folder)
     (folder / "report.md").write_text("\n".join(markdown(results)), "utf-8")
@@ -96,7 +96,7 @@ def _image(path: Path, text: str) -> str:
 
 
 def table(result: Result) -> list[list[str]]:
-    """Return a table of the result, the header first; columns that would be empty are left out."""
+    """Return a header row and one row per arm, omitting empty columns."""
     ratios = {item.label: item for item in compare(result)}
     rows = [["", result.unit_name, "individual runs", "ratio", "baseline", "background CPU load"]]
     rows[0].append("faults in the last run")
@@ -120,19 +120,19 @@ def table(result: Result) -> list[list[str]]:
 
 
 def method(result: Result) -> str:
-    """Describe how a result was measured, as a report needs it."""
+    """Return the report's "Method" paragraph, which describes how a result was measured."""
     sentences = [
         *([f"The setup was {'; '.join(result.conditions)}"] if result.conditions else []),
         f"Each arm ran {format_times(result.runs)}, in random order (seed {result.seed})",
         *(["Ratios compare runs from the same round"] if compare(result) else []),
-        _others(result),
+        _background_load(result),
         *(["Every word was checked against a serial count"] if result.compared else []),
         f"Measured on {result.machine}",
     ]
     return f"Method: {'. '.join(sentences)}."
 
 
-def _others(result: Result) -> str:
+def _background_load(result: Result) -> str:
     if not result.shares:
         return "The CPU usage of other programs was not measured"
     text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
@@ -142,7 +142,7 @@ def _others(result: Result) -> str:
 
 
 def _timelines(result: Result) -> list[tuple[str, str]]:
-    """Return each arm that has a picture, with the picture's file name."""
+    """Return (arm name, image file name) for each arm that has a timeline."""
     arms = [arm for arm in result.figures if arm in result.timelines]
     return [(result.arm_name(arm), result.timelines[arm]) for arm in arms]
 

@@ -1,7 +1,7 @@
-"""Run an experiment: its arms in turn, in a different order each round.
+"""Run an experiment's arms one at a time, in a different order each round.
 
-Each measurement is saved at once, so that an interrupted experiment can continue. Runs that
-others disturbed are repeated at the end, when a burst has had time to pass.
+Each measurement is saved immediately, so that an interrupted experiment can be resumed. Runs with
+too much background load are repeated at the end, when the load has had time to subside.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from typing import Any
 
 import psutil
 
+from faultline.experiments.background_load import Meter
 from faultline.experiments.figures import BUSY, Result, answer, format_share
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.experiments.labels import is_older_wording
 from faultline.experiments.model import Experiment, Measure, groups
-from faultline.experiments.others import Meter
 from faultline.experiments.theory import agrees, explanation
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_duration, format_size, sentence
 from provision.user_files import user_file
 
-#: One command repeats a disturbed run at most so often.
+#: The maximum number of times that one command repeats a run because of background load.
 REPEATS = 2
-#: The wait for a quiet machine before that: at most this part of the time that the runs took, and
-#: at most so many seconds.
+#: How long to wait for the load to drop before repeating a run, as a fraction of the time spent
+#: measuring and as an upper limit in seconds.
 PATIENCE, PATIENCE_SECONDS = 0.25, 60.0
-#: The machine is quiet again if it was for so many seconds.
+#: How long the load must stay low for the machine to be considered idle.
 QUIET_SECONDS = 1.0
 
 
@@ -49,7 +49,7 @@ def stored(folder: Path, name: str) -> Result | None:
 
 
 def answers(result: Result, experiment: Experiment) -> bool:
-    """Return if a stored result is for the question as it is asked now."""
+    """Return whether a stored result answers the experiment's current question."""
     return result.yes == experiment.yes and (
         result.question == experiment.question or is_older_wording(result.name, result.question)
     )
@@ -63,10 +63,10 @@ def run(
     seed: int,
     show: Callable[[str], None],
 ) -> Result:
-    """Measure until each arm has a figure for each of ``runs``. ``show`` displays the progress.
+    """Measure each arm ``runs`` times, reporting progress through ``show``.
 
-    If the work ends before a fault affects it, all arms begin again with twice the work. Raises
-    CommandError.
+    If a job finishes before a fault can affect it, the whole experiment restarts with twice the
+    workload. Raises CommandError.
     """
     result = stored(folder, experiment.name)
     if (
@@ -119,11 +119,14 @@ def _measure_until_quiet(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Measure, and repeat disturbed runs if the machine becomes quiet. Raises CommandError."""
+    """Take all measurements, and repeat any with too much background load once it drops.
+
+    Raises CommandError.
+    """
     began = time.monotonic()
     _measure(result, arms, lab, folder, show)
     patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
-    if len(result.disturbed) == result.done:  # that was no burst
+    if len(result.disturbed) == result.done:  # the load is constant, so waiting will not help
         patience = 0
     for _ in range(REPEATS):
         if not _is_worth_repeating(result):
@@ -135,7 +138,10 @@ def _measure_until_quiet(
 
 
 def _is_worth_repeating(result: Result) -> bool:
-    """A run whose counts were wrong is never replaced."""
+    """Return whether to repeat runs because of background load.
+
+    Nothing is repeated after an invalid run, because that could hide a wrong count.
+    """
     return result.is_withheld and not result.wrong
 
 
@@ -155,7 +161,10 @@ def _measure(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Add the missing figures; if none is missing, replace the disturbed. Raises CommandError."""
+    """Take the missing measurements or, if there are none, redo those skewed by background load.
+
+    Raises CommandError.
+    """
     began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [
         (number, label)
@@ -198,7 +207,7 @@ def _measure(
 
 
 def _add_theory(result: Result, lab: LabCluster) -> None:
-    """Raises UsageError if theory expects something of an arm that is missing."""
+    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
     medians = {label: statistics.median(values) for label, values in result.figures.items()}
     expected = lab.expected(medians) if callable(lab.expected) else lab.expected
     if unknown := expected.keys() - medians.keys():
@@ -210,9 +219,10 @@ def _add_theory(result: Result, lab: LabCluster) -> None:
 
 
 def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
-    """Return all arms, starting with a random one, forwards or backwards.
+    """Return the arms for one round, randomly rotated and possibly reversed.
 
-    Neighbours stay together: they often share a cluster, which takes long to change.
+    Adjacent arms stay together because they often use the same cluster settings, and reprovisioning
+    is slow.
     """
     rng = random.Random(f"{seed} {number}")  # noqa: S311
     labels = list(arms)
@@ -221,7 +231,7 @@ def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
 
 
 def as_dict(result: Result) -> dict[str, Any]:
-    """Return a result's fields, and what follows from them."""
+    """Convert a result to a dict for JSON, including derived fields such as the answer."""
     return {
         **asdict(result),
         "answer": answer(result),

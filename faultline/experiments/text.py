@@ -1,4 +1,4 @@
-"""Generate text to count, the same each time."""
+"""Generate reproducible input text."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from collections.abc import Sequence
 from itertools import accumulate
 from pathlib import Path
 
-#: The block that files repeat: lines, words a line, and different words.
+#: Files repeat one block of text, which has this many lines, words per line and distinct words.
 LINES, LINE_WORDS, VOCABULARY = 1200, 100, 20_000
 
 
 def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
-    """Generate text files in a folder, unless it exists, and return their glob pattern.
+    """Create a directory of text files if it does not exist, and return a glob for the files.
 
-    ``megabytes`` is their total size; ``sizes`` are their relative sizes.
+    ``megabytes`` is their total size, and ``sizes`` gives their relative sizes.
     """
     if not folder.exists():
-        rng = random.Random(1)  # noqa: S311 - the same for all
+        rng = random.Random(1)  # noqa: S311 - fixed seed
         words = [f"word{number}" for number in range(VOCABULARY)]
         weights = [1 / (number + 1) for number in range(VOCABULARY)]
         lines = [" ".join(rng.choices(words, weights, k=LINE_WORDS)) for _ in range(LINES)]
@@ -25,7 +25,7 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
         starts = [0, *accumulate(len(line) + 1 for line in lines)]
         folder.mkdir()
         for number, size in enumerate(sizes):
-            # Each begins at another line: else one file counted in place of another looks right.
+            # Start each file on a different line, so that counting the wrong file is detected.
             first = starts[number % LINES]
             block = twice[first : first + starts[-1]]
             remaining = int(megabytes * 1e6 * size / sum(sizes))
@@ -36,14 +36,14 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
 
 
 def random_words(rng: random.Random) -> str:
-    """Return a line of no words or up to 200,000, in several scripts: few often, many rarely."""
+    """Return a line of up to 200,000 random words in mixed alphabets, with skewed frequencies."""
     words = rng.choice((0, 4, 200, 6_000, 60_000, 200_000))
     numbers = " ".join(str(int(rng.paretovariate(0.5)) % VOCABULARY) for _ in range(words))
     return numbers.translate(str.maketrans("0123456789", "abcdefäßλ語")) + "\n"
 
 
 def add_random(folder: Path, rng: random.Random, files: int) -> None:
-    """Add files of `random_words` to three folders below this one, numbered from 0 on."""
+    """Add sequentially numbered files of random words, spread over three subdirectories."""
     first = max((int(file.stem) + 1 for file in folder.rglob("*.txt")), default=0)
     for number in range(first, first + files):
         (folder / f"d{number % 3}").mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The reason for an answer: what theory expects, and if the measurement agrees."""
+"""Compare an experiment's measurements with its theoretical predictions."""
 
 from __future__ import annotations
 
@@ -15,47 +15,47 @@ from faultline.experiments.figures import (
     format_number,
     format_ratio,
     interval,
-    manner,
+    ratio_adjective,
     verdict_of_counts,
 )
 from provision.reporting.formats import format_list
 
-#: The part by which a measurement may miss what theory expects.
+#: The relative error allowed between a measurement and its prediction.
 TOLERANCE = 0.1
-#: Theory expects a difference from the base, but cannot tell its size.
+#: Predict that an arm differs from its baseline, without saying by how much.
 HIGHER = Expected(kind="higher", low=None, high=None)
 LOWER = Expected(kind="lower", low=None, high=None)
-#: Expectations by arm, or a function that derives them from the medians of all arms.
+#: The prediction for each arm, or a function that computes the predictions from the arms' medians.
 Expectations = Mapping[str, Expected] | Callable[[Mapping[str, float]], Mapping[str, Expected]]
 
 
 def ratio(low: float | None, high: float | None) -> Expected:
-    """Expect an arm's ratio to its base between two bounds; None is no bound."""
+    """Predict a range for an arm's ratio to its baseline. Pass None to omit a bound."""
     return Expected(kind="ratio", low=low, high=high)
 
 
 def about(value: float) -> Expected:
-    """Expect this ratio of an arm to its base."""
+    """Predict that an arm's ratio to its baseline is approximately ``value``."""
     return ratio(value, value)
 
 
 def figure(low: float | None, high: float | None) -> Expected:
-    """Expect an arm's figure, in the experiment's unit, between two bounds; None is no bound."""
+    """Predict a range for an arm's result, in the experiment's unit. Pass None to omit a bound."""
     return Expected(kind="figure", low=low, high=high)
 
 
 class Check(NamedTuple):
-    """An arm's ratio or figure as measured, and if it agrees with theory."""
+    """An arm's measured ratio or value, and whether it matches the prediction."""
 
     measured: float
     agrees: Literal["yes", "no", "not clear"]
 
 
 def checks(result: Result) -> dict[str, Check]:
-    """Compare each arm with its expectation, unless its runs do not count.
+    """Check each arm against its prediction, skipping arms that have invalid runs.
 
-    An arm agrees if its median is within TOLERANCE of the bounds, and disagrees if all of
-    its interval is beyond that.
+    An arm agrees if its median is within TOLERANCE of the predicted range. It disagrees only if its
+    whole confidence interval is outside that tolerance.
     """
     found = {}
     ratios = {item.label: item for item in compare(result)}
@@ -80,7 +80,7 @@ def checks(result: Result) -> dict[str, Check]:
 
 
 def agrees(result: Result) -> bool | None:
-    """Return if the measurement agrees with theory; None if it cannot tell, or there is none."""
+    """Return whether the results match the theory, or None if it is unclear or there is none."""
     if not result.why or not result.complete or result.is_withheld:
         return None
     found = [check.agrees for check in checks(result).values()]
@@ -94,10 +94,10 @@ def agrees(result: Result) -> bool | None:
 
 
 def explanation(result: Result) -> str:
-    """Explain an answer. The theory is given as the reason only if the measurement agrees."""
+    """Explain a result, presenting the theory as the cause only if the measurements support it."""
     if not result.why or not result.complete:
         return ""
-    verb = "take" if manner(result.unit) == "long" else "be"
+    verb = "take" if ratio_adjective(result.unit) == "long" else "be"
     parts = [
         f"{_subject(result, label)} should {verb} {_bounds(result, expected)}"
         for label, expected in result.expected.items()
@@ -132,13 +132,17 @@ def explanation(result: Result) -> str:
 
 def _subject(result: Result, label: str) -> str:
     arm = f'"{result.arm_name(label)}"'
-    return arm if manner(result.unit) == "long" else f"the result for {arm}"
+    return arm if ratio_adjective(result.unit) == "long" else f"the result for {arm}"
 
 
 def _bounds(result: Result, expected: Expected) -> str:
     low, high = expected["low"], expected["high"]
     if low is None and high is None:
-        times = {"higher": "longer", "lower": "less time"} if manner(result.unit) == "long" else {}
+        times = (
+            {"higher": "longer", "lower": "less time"}
+            if ratio_adjective(result.unit) == "long"
+            else {}
+        )
         return times.get(expected["kind"], expected["kind"])
     if low is None or high is None:
         word = "at most" if low is None else "at least"
@@ -149,5 +153,5 @@ def _bounds(result: Result, expected: Expected) -> str:
 
 def _quantity(result: Result, expected: Expected, value: float) -> str:
     if expected["kind"] != "figure":
-        return f"{format_ratio(value)} times as {manner(result.unit)}"
+        return f"{format_ratio(value)} times as {ratio_adjective(result.unit)}"
     return f"{format_number(value)} {result.unit.rpartition(', ')[2]}"

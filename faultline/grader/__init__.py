@@ -1,1 +1,1 @@
-"""`fab grade`: grade students' solutions. Runs on the controller, except for sandbox/."""
+"""Grade student submissions for `fab grade`. Runs on the controller, except for sandbox/."""

@@ -1,7 +1,7 @@
-"""A host for a submission: its own processes, network, users and files, by bubblewrap.
+"""Run a submission in a bubblewrap sandbox with its own processes, network, users and files.
 
-It can read this machine's programs and the data, but not change them. What it writes is in memory,
-within limits, and disappears with the host.
+The sandbox has read-only access to this machine's programs and the input data. Anything it writes
+goes to a size-limited tmpfs and is discarded afterwards.
 """
 
 from __future__ import annotations
@@ -12,54 +12,54 @@ import subprocess
 import sys
 from pathlib import Path
 
+from faultline.grader.environment import Environment, prepare
 from faultline.grader.sandbox.task import Outcome, Task
-from faultline.grader.surroundings import Surroundings, prepare
 from provision import system_programs
 from provision.reporting.exit_codes import CommandError
 
-#: The code that runs in the sandbox, and its folder there, relative to Python's search path.
-CODE, PLACE = Path(__file__).resolve().with_name("sandbox"), "faultline/grader/sandbox"
-#: Capabilities of root in the host: to change owners, and to start, end and inspect processes.
+#: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
+CODE, PACKAGE_PATH = Path(__file__).resolve().with_name("sandbox"), "faultline/grader/sandbox"
+#: The capabilities that the sandbox's root user needs to chown files and manage processes.
 CAPABILITIES = (
     "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_ADMIN", "SETGID", "SETUID", "SYS_PTRACE",
     "SYS_RESOURCE",
 )  # fmt: skip
 BYTECODE = "/bytecode"
-#: Folders in memory, with their modes. Locks and queues of multiprocessing are in /dev/shm.
+#: The tmpfs mounts and their modes. multiprocessing needs /dev/shm for locks and queues.
 FOLDERS = {
     "/home/student": "0755",
     "/var/lib/redis": "0755",
-    "/tmp": "1777",  # noqa: S108 - the host's own
+    "/tmp": "1777",  # noqa: S108 - inside the sandbox
     "/dev/shm": "1777",  # noqa: S108
 }
-#: Seconds that a host may take in addition to its submission.
+#: How long the sandbox may keep running beyond the submission's time limit.
 GRACE_SECONDS = 180.0
 
 
 class SandboxUnavailable(CommandError):
-    """This machine cannot make such hosts; the message says why."""
+    """Raised when a sandbox cannot be created on this machine."""
 
     kind = "sandbox"
 
 
 def run(
-    submission: Path, data: Path, task: Task, surroundings: Surroundings | None = None
+    submission: Path, data: Path, task: Task, environment: Environment | None = None
 ) -> Outcome:
-    """Run a submission in a host of its own; ``data`` is a folder. Raises CommandError."""
+    """Run a submission in a new sandbox, on the files in ``data``. Raises CommandError."""
     if not shutil.which("bwrap"):
         remedy = system_programs.remedy_here(["bwrap"])
         raise SandboxUnavailable(f"The sandbox requires bwrap, which is not installed. {remedy}")
-    surroundings = surroundings or prepare()
+    environment = environment or prepare()
     seconds = task.seconds + GRACE_SECONDS
-    command = _host(submission, data, task, surroundings)
+    command = _bwrap_command(submission, data, task, environment)
     command += [sys.executable, "-m", "faultline.grader.sandbox"]
-    command += [surroundings.python, surroundings.server]
+    command += [environment.python, environment.server]
     try:
         done = subprocess.run(
             command,
             input=json.dumps(vars(task)),
-            umask=0o022,  # the submission must be able to read the files of its host
-            process_group=0,  # Ctrl-C would end bwrap, and leave a host that is just starting
+            umask=0o022,  # the submission must be able to read the sandbox's files
+            process_group=0,  # otherwise Ctrl-C could kill bwrap and orphan a starting sandbox
             capture_output=True,
             text=True,
             timeout=seconds,
@@ -78,7 +78,7 @@ def run(
     return Outcome(**json.loads(outcome))
 
 
-def _host(submission: Path, data: Path, task: Task, surroundings: Surroundings) -> list[str]:
+def _bwrap_command(submission: Path, data: Path, task: Task, environment: Environment) -> list[str]:
     command = ["bwrap", "--die-with-parent", "--new-session", "--hostname", "lab", "--clearenv"]
     command += [f"--unshare-{what}" for what in ("pid", "net", "ipc", "uts")]
     command += ["--cap-drop", "ALL"]
@@ -92,39 +92,43 @@ def _host(submission: Path, data: Path, task: Task, surroundings: Surroundings) 
     command += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
     for folder, mode in FOLDERS.items():
         command += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]
-    # The grader's Python and the submission's, each with its packages; Redis; the grader.
-    paths = (sys.prefix, sys.base_prefix, *surroundings.paths)
+    # Mount both Python environments (the grader's and the submission's), Redis and the grader.
+    paths = (sys.prefix, sys.base_prefix, *environment.paths)
     bound = {"/usr": "/usr"} | {path: path for path in paths if not path.startswith("/usr/")}
-    bound |= {str(CODE): f"/grader/{PLACE}", str(submission): "/submission", str(data): "/data"}
-    kept = _bytecode()
-    for source, target in (bound | kept).items():
+    bound |= {
+        str(CODE): f"/grader/{PACKAGE_PATH}",
+        str(submission): "/submission",
+        str(data): "/data",
+    }
+    cache = _bytecode()
+    for source, target in (bound | cache).items():
         for parent in [*Path(target).parents][-2::-1]:
-            command += ["--perms", "0755", "--dir", str(parent)]  # the default is for root alone
+            command += ["--perms", "0755", "--dir", str(parent)]  # the default mode is root-only
         command += ["--ro-bind", source, target]
-    programs = [Path(program).parent for program in (surroundings.python, surroundings.server)]
-    environment = {
+    programs = [Path(program).parent for program in (environment.python, environment.server)]
+    variables = {
         "HOME": "/home/student",
-        "PATH": f"/grader/{PLACE}/bin:{programs[0]}:{programs[1]}:/usr/sbin:/usr/bin:/run",
+        "PATH": f"/grader/{PACKAGE_PATH}/bin:{programs[0]}:{programs[1]}:/usr/sbin:/usr/bin:/run",
         "PYTHONPATH": "/grader",
         "LANG": "C.UTF-8",
         "PYTHONDONTWRITEBYTECODE": "1",
         "PYTHONNODEBUGRANGES": "1",  # shorter tracebacks
         "OPENBLAS_NUM_THREADS": "1",
     }
-    if kept:
-        environment["PYTHONPYCACHEPREFIX"] = BYTECODE
-    for name, value in environment.items():
+    if cache:
+        variables["PYTHONPYCACHEPREFIX"] = BYTECODE
+    for name, value in variables.items():
         command += ["--setenv", name, value]
     return command
 
 
 def _bytecode() -> dict[str, str]:
-    """Return Python's separate bytecode folders, if it has any, with their paths in hosts.
+    """Map any bytecode caches under PYTHONPYCACHEPREFIX to their paths in the sandbox.
 
-    Without them each host would compile the grader's packages again.
+    Without them, every sandbox would have to recompile the grader's dependencies.
     """
     return {
-        kept: f"{BYTECODE}{folder}"
+        cache: f"{BYTECODE}{folder}"
         for folder in {sys.prefix, sys.base_prefix}
-        if sys.pycache_prefix and Path(kept := f"{sys.pycache_prefix}{folder}").is_dir()
+        if sys.pycache_prefix and Path(cache := f"{sys.pycache_prefix}{folder}").is_dir()
     }

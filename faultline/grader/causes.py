@@ -1,4 +1,4 @@
-"""Say why a run is wrong. Each cause is something that the grader saw, not a guess."""
+"""Explain why a run failed, based only on what the grader actually observed."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 
 from faultline.grader.miscounted import miscounted
-from faultline.grader.other_splits import find_way
 from faultline.grader.sandbox.task import TIMED_OUT, Outcome
+from faultline.grader.tokenizers import describe_tokenizer
 from provision.reporting.formats import format_times, plural, sentence
 
 #: Words with a wrong count: {word: (expected, found)}.
@@ -23,14 +23,17 @@ def cause(
     *,
     is_own: bool,
 ) -> str:
-    """Return the causes. With ``is_own``, ``total`` is the submission's count without faults."""
+    """Return an explanation of why a run failed.
+
+    ``total`` is the serial count or, if ``is_own`` is true, the submission's own fault-free result.
+    """
     ended, raised = outcome.ended, _exception(outcome)
     if raised:  # the client's report may end with the same exception
         ended = ended.partition(f": {exception(outcome.traceback)}")[0]
     causes = [outcome.library_error, raised, *outcome.unmet, ended]
     causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     is_exact = outcome.complete and not wrong
-    if not outcome.client_failed:  # else the workers had no time
+    if not outcome.client_failed:  # if the client failed, the workers had no time to finish
         causes += (left := [*_stream(len(expected), outcome)])
         if outcome.readers and outcome.ended:
             causes.append(f"{_were(outcome.readers, 'worker')} still blocked in XREADGROUP.")
@@ -44,7 +47,7 @@ def cause(
 
 
 def exception(traceback: str) -> str:
-    """Return the first line of the exception at the end of a traceback; "" if there is none."""
+    """Return the first line of a traceback's final exception, or "" if there is none."""
     lines = traceback.splitlines()
     places = [at for at, line in enumerate(lines) if line.startswith(("  ", "Traceback"))]
     return " ".join(lines[places[-1] + 1 :][:1]).rstrip(".") if places else ""
@@ -53,13 +56,13 @@ def exception(traceback: str) -> str:
 def _exception(outcome: Outcome) -> str:
     """Return the first exception in the submission's code, with its file and line."""
     found = re.findall(r'^  File ".*?([^/"]+)", line (\d+)', outcome.traceback, re.MULTILINE)
-    if not found or " imports " in outcome.ended:  # that explains a missing module
+    if not found or " imports " in outcome.ended:  # a missing module has already been explained
         return ""
     return "{}, line {}: ".format(*found[-1]) + exception(outcome.traceback)
 
 
 def _stream(files: int, outcome: Outcome) -> Iterator[str]:
-    """Yield what has become of files that are left."""
+    """Yield sentences that explain why files are still left in the stream."""
     if not outcome.group:
         yield "Redis has no consumer group for the stream of files."
     elif outcome.pending and outcome.pending + outcome.unread == files:
@@ -105,8 +108,8 @@ def _counts(
     *,
     is_own: bool,
 ) -> Iterator[str]:
-    """Yield how the counts differ."""
-    if not is_own and (other := _other_words(total, outcome.counts, wrong)):
+    """Yield sentences that describe how the counts differ from the expected ones."""
+    if not is_own and (other := _tokenizer_difference(total, outcome.counts, wrong)):
         yield other
         return
     high = sum(found > right for right, found in wrong.values())
@@ -129,9 +132,9 @@ def _counts(
         )
 
 
-def _other_words(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
-    """Return how its words differ from those of the serial count, "" if they do not."""
-    if way := find_way(total, found):
+def _tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
+    """Describe how the submission's tokenization differs from ours, or return "" if it doesn't."""
+    if way := describe_tokenizer(total, found):
         return f"Unlike the serial count, the submission {way}."
     strange = [word for word in found if word not in total]
     if any(word == "inbound" or "author_id" in word for word in strange):

@@ -1,4 +1,4 @@
-"""The operation of `grade`."""
+"""The `grade` command."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ def grade(
     jobs: int | None,
     as_csv: bool,
 ) -> Result[Grades]:
-    """Grade the submissions in a folder or archive, ``jobs`` runs at a time."""
+    """Grade the submissions in a directory or archive, with up to ``jobs`` runs in parallel."""
     values = read_points(points, settings.faults) if points else {}
     if not system_programs.is_linux():
         raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
-    # Runs often wait, for a restarted Redis or a time limit: as many as cores keep these busy.
+    # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
     parallel = jobs or len(os.sched_getaffinity(0))
     _check_machine()
     if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:  # unless started by nohup
-        # A closed terminal is an interruption: unpacked submissions must not stay behind.
+        # Treat a closed terminal as an interruption, so that unpacked submissions are cleaned up.
         signal.signal(signal.SIGHUP, signal.getsignal(signal.SIGTERM))
     from faultline.grader.grades.course import grade_folder  # noqa: PLC0415 - needs numpy
     from faultline.grader.grades.printed import Progress  # noqa: PLC0415
@@ -68,7 +68,7 @@ def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
 
 
 def _check_machine() -> None:
-    """Raises UsageError unless this machine can run submissions."""
+    """Raise UsageError if this machine cannot run submissions."""
     if os.geteuid() or is_only_user():
         raise UsageError(
             "Grading requires root, because each submission runs as a separate user. Run:\n"

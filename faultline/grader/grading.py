@@ -1,4 +1,4 @@
-"""Grade a submission: run it, and compare its counts with a serial count."""
+"""Grade a submission by running it and comparing its result with a serial count."""
 
 from __future__ import annotations
 
@@ -14,27 +14,28 @@ from pathlib import Path
 from runpy import run_path
 
 from faultline.grader import bubblewrap
+from faultline.grader.baseline import BaselineChecker
+from faultline.grader.environment import Environment
 from faultline.grader.judge import RunVerdict
-from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import Outcome, Task
-from faultline.grader.surroundings import Surroundings
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import CommandError, UsageError
 from wc.core.files.user_paths import FILE, escape, is_literal, patterns, unescape
 
-#: The serial count with which results are compared.
+#: The serial word count that produces the expected results.
 SERIAL = run_path(str(DATA / "labs/serial.py"))
-#: User IDs that neither Debian nor systemd assigns: two for each run at a time.
+#: User IDs that neither Debian nor systemd assigns. Each concurrent run uses two of them.
 USERS = range(60578, 61178, 2)
-#: Limits of a submission: bytes of memory, bytes of each folder, number of processes.
+#: A submission's limits on memory (bytes), space per directory (bytes) and processes.
 MEMORY, DISK, PROCESSES = 2 << 30, 256 << 20, 100
 
 
 @dataclass(frozen=True)
 class GradedRun:
-    """A run; its ``number`` is the random seed, and ``limit`` its time limit, seconds.
+    """One run of a submission, with its verdict.
 
-    ``words`` is the verdict on the submission's count without faults, as far as the run knew it.
+    ``number`` is also the random seed, and ``limit`` is the timeout in seconds. ``words`` is the
+    verdict on the submission's fault-free counts, based on what was known at the time.
     """
 
     submission: str
@@ -47,15 +48,17 @@ class GradedRun:
 
 
 class Data:
-    """The files to count: hosts see ``folder``, and count what ``pattern`` matches in it.
+    """The input files and their expected counts.
 
-    ``digest`` changes with the files.
+    ``folder`` is mounted in the sandbox, ``pattern`` is a glob relative to it, and ``digest`` is a
+    hash of the files.
     """
 
     def __init__(self, pattern: str, copies: Path | None = None) -> None:
-        """Count the files serially. Raises UsageError if none matches.
+        """Compute the expected counts. Raises UsageError if no files match.
 
-        A submission gets one glob, so the files of `{a,b}` are copied to the new folder ``copies``.
+        Submissions accept only one plain glob, so files that match a pattern like `{a,b}` are first
+        copied to the new directory ``copies``.
         """
         try:
             globs = patterns([pattern.removeprefix(FILE)])
@@ -81,14 +84,14 @@ class Data:
 
 
 def _files(glob: str) -> list[Path]:
-    """Return the files that a submission's own glob will find. Raises UsageError if none."""
+    """Expand a glob the way a submission would. Raises UsageError if no files match."""
     if not (paths := SERIAL["files"]([glob])):
         raise UsageError(f"No files match --data {glob}.")
     return [Path(path) for path in paths]
 
 
 def _copy(paths: list[Path], folder: Path) -> str:
-    """Copy files to a new folder that submissions may read, and return their glob."""
+    """Copy files to a new world-readable directory and return a glob for the copies."""
     folder.mkdir()
     folder.chmod(0o755)
     for number, path in enumerate(dict.fromkeys(paths), 1):
@@ -104,14 +107,15 @@ def grade(
     seconds: float,
     *,
     keep_client: bool = False,
-    surroundings: Surroundings | None = None,
-    own: OwnCount | None = None,
+    environment: Environment | None = None,
+    own: BaselineChecker | None = None,
 ) -> GradedRun:
-    """Run a submission under a fault; ``number`` is also the random seed. Raises CommandError.
+    """Run a submission under a fault, using ``number`` as the random seed.
 
-    If its counts are wrong, it also runs without faults, unless ``own`` knows that count already.
+    If the counts are wrong, also run it without faults to get a baseline, unless ``own`` already
+    has one. Raises CommandError.
     """
-    # A socket's name reserves the user ID, and the kernel frees it with this process.
+    # Reserve the user ID with an abstract socket, which the kernel releases if this process dies.
     with socket.socket(socket.AF_UNIX) as reservation:
         task = Task(
             fault=fault,
@@ -128,16 +132,21 @@ def grade(
         def without_faults(*, doubled: bool) -> Outcome:
             limit = 2 * seconds if doubled else seconds
             fault_free = replace(task, fault="none", doubled=doubled, seconds=limit)
-            return bubblewrap.run(submission, data.folder, fault_free, surroundings)
+            return bubblewrap.run(submission, data.folder, fault_free, environment)
 
-        outcome = bubblewrap.run(submission, data.folder, task, surroundings)
-        verdict, words = (own or OwnCount()).judge(data.expected, fault, outcome, without_faults)
+        outcome = bubblewrap.run(submission, data.folder, task, environment)
+        verdict, words = (own or BaselineChecker()).judge(
+            data.expected, fault, outcome, without_faults
+        )
     return GradedRun(submission.name, fault, number, seconds, verdict, outcome, words)
 
 
 def _reserve_user(reservation: socket.socket) -> int:
-    """Return a user ID that no other run has: the kernel limits a user's processes on all hosts
-    together."""
+    """Reserve a user ID that no other run is using.
+
+    Runs cannot share a user ID, because the kernel's per-user process limit applies across all
+    sandboxes.
+    """
     for user in USERS:
         with suppress(OSError):
             reservation.bind(f"\0faultline-user-{user}")

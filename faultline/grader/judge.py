@@ -1,4 +1,4 @@
-"""Judge a run: compare its counts."""
+"""Decide whether a run was correct by comparing its counts with the expected ones."""
 
 from __future__ import annotations
 
@@ -13,17 +13,18 @@ from faultline.grader.sandbox.task import MISSED, Outcome
 from provision.reporting.formats import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
-#: A time limit is suggested that is larger than the estimated time by this factor.
-RESERVE = 1.5
+#: The safety factor applied to the estimated run time when suggesting a --timeout.
+TIMEOUT_MARGIN = 1.5
 
 
 @dataclass(frozen=True)
 class RunVerdict:
-    """The verdict on a run: "correct", "wrong", or "unknown" if not everything could be compared.
+    """The verdict on a run.
 
-    ``wrong`` is the number of words with a wrong count; ``words`` has the first of them, in the
-    order of labs/serial.py: {word: (expected, found)}. ``cause`` is what was seen, "" if the run
-    is correct.
+    - ``result``: "correct", "wrong", or "unknown" if the run could not be fully checked.
+    - ``wrong``: the number of words with a wrong count.
+    - ``words``: the most frequent of those words, as {word: (expected, found)}.
+    - ``cause``: an explanation, or "" if the run was correct.
     """
 
     result: Result
@@ -42,9 +43,10 @@ CORRECT = RunVerdict("correct", 0, {}, "")
 def judge(
     expected: Mapping[str, Counter[str]], outcome: Outcome, own: Mapping[str, int] | None = None
 ) -> RunVerdict:
-    """Judge an outcome. ``expected`` has the words of each file, by its name.
+    """Check a run's outcome and return the verdict.
 
-    The counts are compared with the sum of these, or with the submission's ``own`` count.
+    ``expected`` maps each file name to its word counts. The outcome is compared with their sum, or
+    with the submission's ``own`` fault-free counts if they are given.
     """
     if outcome.grader_failed:
         return RunVerdict("unknown", 0, {}, outcome.ended)
@@ -69,7 +71,7 @@ def judge(
 
 
 def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
-    """Return the reason why nobody can tell if the submission is right, "" if one can."""
+    """Explain why a run is inconclusive, or return "" if it has a definite result."""
     if outcome.unmet:
         return ""
     if outcome.ended:
@@ -86,18 +88,18 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
 
 
 def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
-    """Return how far a run has come that more time may make right, "" if none can."""
+    """Suggest a longer timeout if the run might pass with more time. Otherwise, return ""."""
     done = files - outcome.pending - outcome.unread
-    # What was counted too often stays wrong, however long it takes.
+    # More time cannot fix a count that is already too high.
     is_final = any(found > right for right, found in wrong.values()) or not (wrong or done)
-    # Workers have put down all files without a count, and they come round again.
-    is_circle = outcome.pending == files > outcome.workers and outcome.deliveries > 1
+    # The workers keep reclaiming the same files without ever finishing them.
+    is_livelock = outcome.pending == files > outcome.workers and outcome.deliveries > 1
     if is_final or not outcome.at_work or _nobody_takes_over(outcome):
         return ""
-    if is_circle and not outcome.counts:
+    if is_livelock and not outcome.counts:
         return ""
     if done:
-        seconds = max(10, round(RESERVE * outcome.seconds * files / done, -1))
+        seconds = max(10, round(TIMEOUT_MARGIN * outcome.seconds * files / done, -1))
         state = f"and had counted {done} of {files} files. Try --timeout {seconds:.0f}."
     else:
         state = "but had not acknowledged any files (XACK). Try a longer --timeout."
@@ -105,7 +107,7 @@ def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
 
 
 def _nobody_takes_over(outcome: Outcome) -> bool:
-    """Tell if a worker was killed, and others have nothing to do but never ask for its file."""
+    """Return whether a killed worker's file is stuck because idle workers never try to claim it."""
     return (
         any("killed" in text for text in outcome.broken)
         and not outcome.unread

@@ -1,6 +1,6 @@
-"""Find the files whose counts explain a wrong total.
+"""Work out which files were skipped or counted more than once.
 
-Least squares give the number of times that each file was counted.
+A least-squares fit estimates how many times each file was counted.
 """
 
 from __future__ import annotations
@@ -13,16 +13,15 @@ import numpy as np
 
 from provision.reporting.formats import plural
 
-#: Number of words to compare for each file, its rarest ones. With more files than the maximum,
-#: miscounted ones are not named.
-WORDS, MOST_FILES = 20, 1000
+#: How many of each file's rarest words to use in the fit, and the most files to attempt it for.
+WORDS, MAX_FILES = 20, 1000
 SHOWN = 5
 
 
 def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, int]) -> list[str]:
-    """Return the files that were counted too often or not at all, if they explain all; else []."""
+    """Report skipped and double-counted files, or return [] if they don't explain the error."""
     names = list(expected)
-    if len(names) > MOST_FILES:
+    if len(names) > MAX_FILES:
         return []
     spread = Counter(word for words in expected.values() for word in words)
     sample = {
@@ -41,13 +40,13 @@ def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, i
         return []
     causes = []
     if twice := [name for name, number in times.items() if number > 0]:
-        causes.append(f"The submission counted {some(twice)} more than once.")
+        causes.append(f"The submission counted {list_files(twice)} more than once.")
     if lost := [name for name, number in times.items() if number < 0]:
-        causes.append(f"The submission did not count {some(lost)}.")
+        causes.append(f"The submission did not count {list_files(lost)}.")
     return causes
 
 
-def some(names: list[str]) -> str:
-    """Return the first names of files, and the number of the others."""
+def list_files(names: list[str]) -> str:
+    """List the first few file names, followed by how many more there are."""
     more = f" and {plural(len(names) - SHOWN, 'other file')}" if len(names) > SHOWN else ""
     return ", ".join(names[:SHOWN]) + more

@@ -1,7 +1,8 @@
-"""Generate the files that submissions count, the same each time.
+"""Generate reproducible input files for grading.
 
-They look like the course's "Customer Support on Twitter": text with capitals, punctuation, names,
-links, emoji, accents, and with spaces, tabs and line ends where a careless program goes wrong.
+The files imitate the "Customer Support on Twitter" data set used in the course. They include mixed
+case, punctuation, usernames, links, emoji and accents, as well as unusual whitespace that trips up
+careless tokenizers.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import accumulate, product
 from pathlib import Path
 
-#: Size of the generated data: files, tweets a file, and words a tweet.
+#: The number of files, tweets per file and words per tweet.
 FILES, TWEETS, LENGTH = 150, 300, 10
 COLUMNS = (
     "tweet_id", "author_id", "inbound", "created_at", "text", "response_tweet_id",
@@ -27,12 +28,12 @@ FREQUENT = (
     "你好", "très", "naïve", "£3.50", "10,000", "50%", "thanks!", "Thanks", "THANKS", "-JK",
     "^AB", "🙏🏽", "❤️", "#fail", ":)", "(again)", "and/or", "e-mail", "...", "null",
 )  # fmt: skip
-#: Gaps between words, besides a single space; some tweets have one of them.
+#: Separators that some tweets use in place of a single space.
 GAPS = ("  ", "   ", "\n", "\n\n", " \n", "\t", "\u00a0")
 
 
 def _vocabulary() -> list[str]:
-    """Return words, the most frequent first."""
+    """Return the vocabulary in descending order of frequency."""
     rare = map("".join, product(("pre", "con", "un", "dis", "re"), "bdfglmnprst", "aeiou", "kmnst"))
     return [
         *FREQUENT,
@@ -41,7 +42,7 @@ def _vocabulary() -> list[str]:
 
 
 def make_data(folder: Path, tweets: int = TWEETS) -> str:
-    """Write files of tweets, the same each time, and return their pattern."""
+    """Write a fixed set of CSV files with tweets, and return a glob for them."""
     rng = random.Random(1)  # noqa: S311
     words = _vocabulary()
     weights = list(accumulate(1 / (place + 5) for place in range(len(words))))
@@ -60,7 +61,7 @@ def make_data(folder: Path, tweets: int = TWEETS) -> str:
                     at = rng.randrange(LENGTH)
                     parts[at : at + 2] = [rng.choice(GAPS).join(parts[at : at + 2])]
                 text = " ".join(parts)
-                if tweet % 5 == 0:  # which also tells the files from each other
+                if tweet % 5 == 0:  # the unique links also make the files distinguishable
                     text += f" https://t.co/{tweet:x}"
                 elif tweet % 50 == 1:
                     text = ""

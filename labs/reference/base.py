@@ -1,4 +1,4 @@
-"""The base class of workers. Each is a process, and can be told to crash or to be slow."""
+"""The base class for workers. Each runs in its own process and can simulate a crash or delay."""
 
 import multiprocessing
 import os

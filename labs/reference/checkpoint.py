@@ -1,11 +1,11 @@
-"""Checkpoints of Redis while the workers work."""
+"""Save Redis checkpoints in the background while the workers run."""
 
 import threading
 import time
 
 
 def create_checkpoints(rds, interval):
-    """Make a checkpoint each ``interval`` seconds, until the program ends."""
+    """Save a checkpoint every ``interval`` seconds until the program exits."""
 
     def run():
         while True:

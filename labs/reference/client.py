@@ -1,5 +1,6 @@
-"""Count the words of all files while some workers crash, some are slow, and Redis restarts often:
-python3 client.py
+"""Run the word count with crashing workers, slow workers and frequent Redis restarts.
+
+Usage: python3 client.py
 """
 
 import glob
@@ -47,7 +48,7 @@ def main():
         if config["REDIS_DOWNTIME"]:
             rds.restart(downtime=config["REDIS_DOWNTIME"])
         time.sleep(1)
-    with suppress(ChildProcessError):  # until no child is left
+    with suppress(ChildProcessError):  # raised when no children are left
         while True:
             pid, status = os.wait()
             logging.info("worker %d exited with code %d", pid, os.waitstatus_to_exitcode(status))

@@ -1,6 +1,6 @@
-"""The settings, from config.json or from the file that the environment variable WC_CONFIG names.
+"""Load the settings from config.json, or from the file given by the WC_CONFIG variable.
 
-Without such a file they are those of constants.py, as in older years.
+If the file does not exist, fall back to constants.py, which older versions of the course used.
 """
 
 import json

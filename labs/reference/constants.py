@@ -1,4 +1,4 @@
-"""The settings in older years. They apply if there is no config.json."""
+"""Settings for older versions of the course, used only if there is no config.json."""
 
 LOGFILE = "/tmp/wc.log"
 DATA_PATH = "data/*.txt"

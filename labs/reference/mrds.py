@@ -1,8 +1,9 @@
-"""The files to count and the counts, in one Redis, which may be killed at any time.
+"""Store the file queue and the counts in a single Redis server that may be killed at any time.
 
-After a restart Redis has the data of its last checkpoint, or none. A checkpoint is of one moment,
-and `commit` is one step. So each file either has all its counts, or has none and is counted again.
-Each process knows all files, and `is_pending` adds those again that the stream has lost.
+Redis restarts from its last checkpoint, or empty if there is none. A checkpoint is a consistent
+snapshot and `commit` is atomic, so each file is either fully counted or will be counted again from
+scratch. Every process has the full list of files, which lets `is_pending` requeue any that were
+lost from the stream.
 """
 
 import logging
@@ -24,15 +25,15 @@ IN, FNAME, COUNT = config["IN"], config["FNAME"], config["COUNT"]
 DONE = "done"
 LIBRARY = Path(__file__).with_name("mylib.lua")
 
-#: Time after which another worker takes over a file, ms. Too short a time does no harm: the file is
-#: counted twice, but added once.
+#: How long to wait before taking over another worker's file, in milliseconds. A lease that is too
+#: short is harmless, because a file that is counted twice is still added only once.
 LEASE_MS = 2000
 
 
 class PatientRedis(Redis):
-    """Sends a command again until Redis answers: each may run twice without harm.
+    """A Redis client that retries until the server responds. All our commands are safe to repeat.
 
-    The option `retry` of redis-py 4 does not cover the making of a connection.
+    This is needed because the `retry` option in redis-py 4 does not cover connecting.
     """
 
     def execute_command(self, *words, **options):
@@ -44,16 +45,16 @@ class MyRedis:
     password = None
 
     def __init__(self):
-        # The course's redis-py 4 knows only this protocol, and no option for it.
+        # The course uses redis-py 4, which always speaks protocol 2 and rejects this option.
         options = {"protocol": 2} if VERSION[0] >= 5 else {}
         self.rds = PatientRedis(password=self.password, **options)
         self.files = []
         self.rds.flushall()
         self._prepare()
-        self.rds.save()  # else a restart would restore the data of an earlier run
+        self.rds.save()  # otherwise a restart would restore data from an earlier run
 
     def _prepare(self):
-        """Load the functions, and create the consumer group unless it exists."""
+        """Load the Lua functions, and create the consumer group if it does not exist."""
         self.rds.function_load(LIBRARY.read_text(), replace=True)
         try:
             self.rds.xgroup_create(IN, Worker.GROUP, id="0", mkstream=True)
@@ -66,13 +67,14 @@ class MyRedis:
         self._add(len(self.files))
 
     def _add(self, first):
-        """Add the files that the stream lacks, from number ``first`` on; the first file is 1."""
+        """Add any missing files to the stream, starting at file number ``first`` (1-based)."""
         self._call(self.rds.fcall, "add", 1, IN, FNAME, first, *self.files[first - 1 :])
 
     def is_pending(self):
-        """Return True until all files are counted, and a checkpoint has their counts.
+        """Return True until every file has been counted and saved in a checkpoint.
 
-        A worker that began before there were files knows none: it works until the client ends it.
+        A worker that started before any files were added has an empty file list, so it keeps
+        running until the client kills it.
         """
         if self.files and self.rds.scard(DONE) == len(self.files):
             changed = self.rds.info("persistence")["rdb_changes_since_last_save"]
@@ -84,9 +86,9 @@ class MyRedis:
         return True
 
     def read(self, worker):
-        """Return an entry and its fields, or None if there is none for this worker.
+        """Claim a stream entry and return its ID and fields, or None if nothing is available.
 
-        It is a new entry, or one that another worker has had for longer than LEASE_MS.
+        If there are no new entries, take over one that has been pending for longer than LEASE_MS.
         """
         if unread := self._call(self.rds.xreadgroup, Worker.GROUP, worker, {IN: ">"}, count=1):
             return unread[0][1][0]
@@ -101,7 +103,7 @@ class MyRedis:
                 return None
 
     def write(self, entry, counts):
-        """Commit the counts of an entry's file: {word: count}."""
+        """Commit a file's counts, given as {word: count}, and acknowledge its stream entry."""
         pairs = [part for pair in counts.items() for part in pair]
         self._call(self.rds.fcall, "commit", 3, IN, COUNT, DONE, Worker.GROUP, entry, *pairs)
 
@@ -128,7 +130,7 @@ class MyRedis:
                 raise
 
     def restart(self, downtime=0):
-        """Restart Redis: the service, with ``downtime`` seconds in between, or the container."""
+        """Stop the Redis service for ``downtime`` seconds, or restart its Docker container."""
         service = ["sudo", "systemctl"]
         if shutil.which("systemctl") and not subprocess.call([*service, "stop", "redis-server"]):
             time.sleep(downtime)

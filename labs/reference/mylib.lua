@@ -1,7 +1,7 @@
 #!lua name=mylib
 
--- Add the counts of a file to the total and acknowledge its entry, in one step: a worker that dies
--- has done both or nothing. A file that two workers have counted is added once.
+-- Add the counts for a file to the total and acknowledge its entry. This is atomic, so a crashing
+-- worker does both or neither. If two workers count the same file, it is added only once.
 --
 -- KEYS: the stream, the total, the set of entries that are done
 -- ARGV: the group, the entry, then word, count, word, count, ...
@@ -16,11 +16,11 @@ redis.register_function('commit', function(keys, argv)
   redis.call('XACK', stream, group, entry)
 end)
 
--- Add files to the stream, each only directly behind the one before it: Redis may have lost entries,
--- and a missing entry could not be added behind a later one.
+-- Add files to the stream, skipping any whose predecessor is not the last entry. Redis may have
+-- lost entries, and stream IDs must increase, so a gap could never be filled later.
 --
 -- KEYS: the stream
--- ARGV: the field, the number of the first file (from 1; also the ID of its entry), then the files
+-- ARGV: the field, the first file's number (1-based, also used as its entry ID), then the files
 redis.register_function('add', function(keys, argv)
   for at = 3, #argv do
     local number = argv[2] + at - 3

@@ -1,4 +1,4 @@
-"""The module's name in older years, when Redis asked for a password."""
+"""An alias of mrds.py for older versions of the course, in which Redis required a password."""
 
 import mrds
 

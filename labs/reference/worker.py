@@ -1,4 +1,4 @@
-"""The worker: reads a file, counts its words and commits the counts, until all files are done."""
+"""A worker that claims files, counts their words and commits the counts until the job is done."""
 
 import logging
 import sys
@@ -28,14 +28,13 @@ class WcWorker(Worker):
 
 
 def words(path):
-    """Yield the words of a file.
+    """Yield the words in a file.
 
-    Of a .csv these are the parts of its column `text` between single spaces; of other files, all
-    that white space separates.
+    For a .csv file, split the `text` column on single spaces. Split any other file on whitespace.
     """
     if not path.endswith(".csv"):
         with open(path) as file:
             yield from file.read().split()
         return
     for text in pd.read_csv(path, lineterminator="\n")["text"]:
-        yield from str(text).split(" ")  # a missing one is "nan"
+        yield from str(text).split(" ")  # a missing value becomes "nan"

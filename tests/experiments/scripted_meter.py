@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
 
-from faultline.experiments.others import Meter
+from faultline.experiments.background_load import Meter
 
 
 class ScriptedMeter(Meter):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 from pathlib import Path
@@ -10,10 +11,10 @@ from pathlib import Path
 import pytest
 from selenium import webdriver
 
+from faultline.experiments.custom import load
 from faultline.experiments.figures import Result, Yes, answer, conclusion, interval
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import all_experiments
-from faultline.experiments.own import load
 from faultline.experiments.running import run
 from provision.reporting.exit_codes import UsageError
 from tests.browser import browser  # noqa: F401 - a fixture
@@ -33,20 +34,20 @@ def result(yes: Yes = "higher", **figures: list[float]) -> Result:
 
 def test_an_answer_is_yes_or_no() -> None:
     found = result(none=[2.0, 4.0, 3.0], same=[2.0, 4.1, 3.0], slow=[3.0, 6.0, 4.5])
-    assert answer(found) == (
-        "Yes: slow, 1.50 times as long (1.50 to 1.50). No: same, 1.00 times as long (1.00 to 1.02)."
-        " Brackets hold the true ratio with 75 % certainty, by 3 runs."
-        " Seconds: none 3; same 3; slow 4.5."
-        " Every word was compared with a serial count: all 9 were right."
-    )
-    assert conclusion(result(none=[1, 1, 1], noisy=[0.8, 1.3, 1.4])).startswith("Not clear: noisy")
-    assert conclusion(result("lower", none=[4.0, 4.0], fast=[1.0, 2.0])).startswith("Yes: fast")
-    assert conclusion(result(none=[0.0], two=[2.0])) == "Yes: two, not 0 like none."
+    text = answer(found)
+    assert re.match(r'Yes: "slow" .*1.50 times as long as "none" \(1.50 to 1.50\)', text)
+    assert re.search(r'No: "same" .*1.00 times .*\(1.00 to 1.02\)', text)
+    assert re.search("75% confidence.* 3 runs", text)
+    for fact in ("(seconds)", '3 for "none"', '3 for "same"', '4.5 for "slow"', "correct in all 9"):
+        assert fact in text
+    assert conclusion(result(none=[1, 1, 1], noisy=[0.8, 1.3, 1.4])).startswith('Not clear: "noisy')
+    assert conclusion(result("lower", none=[4.0, 4.0], fast=[1.0, 2.0])).startswith('Yes: "fast"')
+    assert re.match('Yes: .*0 for "none".* not for "two"', conclusion(result(none=[0], two=[2])))
 
 
 def test_one_run_has_no_interval() -> None:
     text = answer(result(none=[2.0], slow=[3.0]))
-    assert text.startswith("Yes: slow, 1.50 times as long. One run, no interval.")
+    assert re.match('Yes: "slow" .*1.50 times as long[^(]*no confidence interval', text)
 
 
 def test_results_that_do_not_count_answer_nothing() -> None:
@@ -55,7 +56,7 @@ def test_results_that_do_not_count_answer_nothing() -> None:
     found.wrong.append("two: unknown: the work ended before this fault")
     assert conclusion(found) == "No answer."
     found.yes = "right"
-    assert conclusion(found).startswith("No answer: only 1 of 2 results count: two: unknown")
+    assert re.match("No answer: only 1 of 2 .*two: unknown", conclusion(found))
     found.wrong.append("none: invalid: 3 words differ")
     assert conclusion(found).startswith("No: ")
 
@@ -77,7 +78,7 @@ def test_a_fault_that_comes_too_late_gets_more_work(tmp_path: Path) -> None:
         lab.meter = ScriptedMeter()
         found = run(own, lab, tmp_path, 2, 1, lambda _: None)
     assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
-    assert conclusion(found).startswith("Yes: late, 2.00 times")
+    assert re.match('Yes: "late" .*2.00 times', conclusion(found))
     assert found.effects["late"] == [["it met 4"]] * 2
     file.write_text(OWN.replace("return {", "return [}"))
     with pytest.raises(UsageError, match=r"mine.py, line 11: SyntaxError"):
@@ -131,9 +132,9 @@ def test_an_experiment_is_interrupted_and_goes_on(
     assert len(browser.find_elements("css selector", "td:first-child")) == len(answered["figures"])
     text = browser.find_element("tag name", "body").text
     assert "fab experiment workers --quick --runs 1 --seed" in text
-    assert "Theory expects: 2 workers, at most" in answered["explanation"]
+    assert '"2 workers" should be at most' in answered["explanation"]
     assert answered["explanation"] in text
-    assert "Others took up to" in text
+    assert "Other programs used up to" in text
     asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
     assert browser.execute_script(asked) == []
     assert browser.get_log("browser") == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from itertools import count
@@ -31,7 +32,7 @@ def burn():
 #: Prints the processors' seconds that others took, and that they did not take.
 MEASURED = f"""{LOOP}
 import signal
-from faultline.experiments.others import Meter
+from faultline.experiments.background_load import Meter
 cores = sorted(os.sched_getaffinity(0))[:int(sys.argv[1])]
 os.sched_setaffinity(0, cores)
 meter, (burnt, tell), (end, hold) = Meter(), os.pipe(), os.pipe()
@@ -104,22 +105,21 @@ def measured(folder: Path, *shares: float, yes: Yes = "higher", wrong: bool = Fa
 def test_a_disturbed_run_is_repeated(tmp_path: Path) -> None:
     result = measured(tmp_path, 0.5, 0, 0, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
-    assert answer(result).startswith("Yes: double, 2.00 times as long.")
-    assert "repeats of disturbed runs: 1" in report.method(result)
+    assert answer(result).startswith('Yes: "double" took 2.00 times')
+    assert "1 run had to be repeated" in report.method(result)
 
 
 def test_repeats_are_bounded(tmp_path: Path) -> None:
     """Given a machine that is quiet only between the runs."""
     result = measured(tmp_path, 0.5, 0, 0, 0.5, 0, 0.5)
     assert result.repeated == 2
-    assert answer(result).startswith("No answer: the machine was busy in 1 of 2 runs")
+    assert re.match("No answer: .*busy.* 1 of 2 runs", answer(result))
 
 
 def test_a_busy_machine_gives_no_answer_until_it_is_asked_again(tmp_path: Path) -> None:
     result = measured(tmp_path, 0.62, 0, 0.5)
     page = " ".join(" ".join(report.markdown([result])).split())
-    assert "No answer: the machine was busy in 1 of 2 runs, in which others took up to 62 %" in page
-    assert "type the command again" in page
+    assert re.search("No answer: .*busy.* 1 of 2 runs.* up to 62%.*command again", page)
     assert "ratio" not in report.table(result)[0]
     stored = json.loads((tmp_path / "mine.json").read_text())
     assert (stored["disturbed"], stored["agrees"]) == (1, None)
@@ -132,8 +132,8 @@ def test_a_busy_machine_gives_no_answer_until_it_is_asked_again(tmp_path: Path) 
 
 def test_counts_are_judged_on_a_busy_machine(tmp_path: Path) -> None:
     text = answer(measured(tmp_path, 0.5, 0.5, yes="right"))
-    assert text.startswith("Yes: all 2 were right.")
-    assert "Do not compare these figures: the machine was busy in 2 of 2 runs" in text
+    assert re.match("Yes: .*correct in both runs", text)
+    assert re.search("not comparable.*busy.* 2 of 2 runs", text)
     # If a disturbed run counts wrongly; expect no repeat to hide that
     result = measured(tmp_path, 0.5, 0, wrong=True)
     assert result.repeated == 0
@@ -147,7 +147,7 @@ def test_figures_of_an_earlier_version_open_and_go_on(tmp_path: Path) -> None:
         "figures": {"single": [4.0], "double": []}, "base": {"single": "single"},
     }  # fmt: skip
     (tmp_path / "mine.json").write_text(json.dumps(stored))
-    assert "processors was not measured" in report.method(Result.of(stored))
+    assert "not measured" in report.method(Result.of(stored))
     result = measured(tmp_path, 0)
     assert result.figures == {"single": [4], "double": [2]}
-    assert [row[-1] for row in report.table(result)] == ["others took", "?", "0 %"]
+    assert [row[-1] for row in report.table(result)] == ["background CPU load", "?", "0%"]

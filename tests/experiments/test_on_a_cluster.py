@@ -141,11 +141,11 @@ def test_a_fault_of_a_lab_met_the_work(cluster: TestCluster, lab: LabCluster) ->
     lab.fab("resume-worker")
     lab.fab("start-job", "--name", "met", "--top", "0")
     lab.end("met")
-    assert lab.effects == ["kill-redis: 16 of 16 splits were left"]
+    assert lab.effects == ["kill-redis: 16 of 16 splits remaining"]
     # If the next fault comes after the job; expect more work to be asked for
     lab.fab("start-job", "--input", lab.text(0.1), "--name", "late", "--top", "0")
     lab.inject("kill-worker")
-    with pytest.raises(FaultMissed, match="the work ended before this fault: fab kill-worker"):
+    with pytest.raises(FaultMissed, match="finished before `fab kill-worker`"):
         lab.end("late")
     assert lab.wrong == []
     lab.verify("none")

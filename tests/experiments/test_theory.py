@@ -38,7 +38,7 @@ def result(expected: Expected, *slow: float) -> Result:
         (figure(20, None), [10], "at least 20 seconds", False),
         (HIGHER, [15], "longer", True),
         (HIGHER, [10], "longer", False),
-        (LOWER, [5, 6, 12], "shorter", None),
+        (LOWER, [5, 6, 12], "less time", None),
     ],
 )
 def test_theory_is_the_reason_only_if_the_figures_agree(
@@ -48,7 +48,8 @@ def test_theory_is_the_reason_only_if_the_figures_agree(
     begins = {True: "Why: ", None: "In theory: ", False: "The measurement disagrees with theory: "}
     assert agrees(found) is agreed
     assert explanation(found).startswith(begins[agreed])
-    assert f"A cause. Theory expects: slow, {told}." in explanation(found)
+    assert "A cause." in explanation(found)
+    assert f'"slow" should take {told}.' in explanation(found)
 
 
 def test_wrong_counts_confirm_no_theory() -> None:
@@ -56,7 +57,7 @@ def test_wrong_counts_confirm_no_theory() -> None:
     found.wrong.append("slow: invalid: 3 words differ")
     assert agrees(found) is None
     found.yes, found.expected = "right", {}
-    assert explanation(found).startswith("The measurement disagrees with theory: counts were wrong")
+    assert "disagrees with theory: the counts were wrong" in explanation(found)
 
 
 @pytest.mark.parametrize("quick", [True, False])
@@ -86,5 +87,5 @@ def test_theory_about_a_missing_arm_is_refused(tmp_path: Path) -> None:
 
     lab = LabCluster(tmp_path, "unused", quick=True)
     lab.meter = ScriptedMeter()
-    with pytest.raises(UsageError, match="explain names 'solw'; the arms are none, slow"):
+    with pytest.raises(UsageError, match=r"unknown arm, 'solw'.* none, slow"):
         run(mine, lab, tmp_path, 1, 1, lambda _: None)

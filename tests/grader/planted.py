@@ -36,7 +36,7 @@ ACKNOWLEDGE = "  redis.call('XACK', stream, group, entry)\n"
 PLANTED = {
     "reference": Planted(Expected("correct")),
     "not-atomic": Planted(
-        Expected("wrong", "sent ZINCRBY outside|counted more than once|not counted"),
+        Expected("wrong", "sent ZINCRBY outside|more than once|did not count"),
         (
             (
                 "mrds.py",
@@ -54,15 +54,15 @@ PLANTED = {
         ),
     ),
     "no-takeover": Planted(
-        Expected("wrong", "nobody asks for what others have left"),
+        Expected("wrong", "No worker called XAUTOCLAIM"),
         (("mrds.py", '        start = b"0-0"\n', "        return None\n"),),
     ),
     "double-count": Planted(
-        Expected("wrong", "counted more than once: ", "slow"),
+        Expected("wrong", "counted .+ more than once", "slow"),
         (("mylib.lua", ADDED_ONCE, "redis.call('SADD', done, entry) do"),),
     ),
     "wrong-tokenizer": Planted(
-        Expected("correct", "^words: it splits at any white space", words="wrong"),
+        Expected("correct", "^words: Unlike [^.]* splits on any whitespace", words="wrong"),
         (("worker.py", 'str(text).split(" ")', "str(text).split()"),),
     ),
     "no-acknowledgement": Planted(
@@ -83,7 +83,7 @@ PLANTED = {
         ),
     ),
     "endless-lua": Planted(
-        Expected("wrong", "(?i)lua|script|busy|function commit does not end", words="wrong"),
+        Expected("wrong", "(?i)lua|script|busy", words="wrong"),
         (("mylib.lua", ADDED_ONCE, "while true do end\n  " + ADDED_ONCE),),
     ),
     # Redis takes the library as it is, if it is loaded as in the course.
@@ -143,11 +143,11 @@ VARIANTS = {
         ),
     ),
     "some-files": Planted(
-        Expected("wrong", "even without faults, its counts do not double", words="wrong"),
+        Expected("wrong", "Even without faults, the counts do not double", words="wrong"),
         (("worker.py", WORDS, 'yield from str(text).split() * ("007" not in path)'),),
     ),
     "top-str": Planted(
-        Expected("wrong", r"^the counts are exact, but MyRedis.top\(\) does not return", "none"),
+        Expected("wrong", r"^The counts are correct, but .* MyRedis.top\(\) must return", "none"),
         (("mrds.py", "[(word, int(count))", "[(word.decode(), int(count))"),),
     ),
     "never-ends": Planted(
@@ -157,7 +157,7 @@ VARIANTS = {
     ),
     # One commit at a time, few checkpoints, no restarts of its own: chance does not find it.
     "two-steps": Planted(
-        Expected("wrong", "counted more than once|not counted", "redis"),
+        Expected("wrong", "more than once|did not count", "redis"),
         (
             ("mylib.lua", ADDED_ONCE, "if redis.call('SISMEMBER', done, entry) == 0 then"),
             ("mylib.lua", ACKNOWLEDGE, ""),
@@ -175,15 +175,15 @@ VARIANTS = {
         ),
     ),
     "no-checkpoints": Planted(
-        Expected("wrong", "no checkpoint of its own", "redis"), without=("checkpoint.py",)
+        Expected("wrong", "never saved a checkpoint", "redis"), without=("checkpoint.py",)
     ),
     "older-restart": Planted(
-        Expected("wrong", r"the client calls MyRedis.restart\(\)", "redis"),
+        Expected("wrong", r"call to MyRedis.restart\(\)", "redis"),
         (("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),),
         without=("config.json", "checkpoint.py"),
     ),
     "no-retry": Planted(
-        Expected("wrong", "no worker survives a restart", "redis"),
+        Expected("wrong", "No worker survived", "redis"),
         (
             ("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0), 0"),
             # The work outlasts the client's first restart.
@@ -191,11 +191,11 @@ VARIANTS = {
         ),
     ),
     "straggler-keeps-its-file": Planted(
-        Expected("wrong", "the straggler's file was never taken over", "slow"),
+        Expected("wrong", "straggler's file was not taken over", "slow"),
         PLANTED["no-takeover"].changes,
     ),
     "unused-library": Planted(
-        Expected("wrong", "^it splits at any white space", "none", "wrong"),
+        Expected("wrong", "^Unlike [^.]* splits on any whitespace", "none", "wrong"),
         (
             ("worker.py", '.split(" ")', ".split()"),
             ("mrds.py", "LIBRARY.read_text()", 'LIBRARY.read_text().replace("!!", "")'),
@@ -203,11 +203,11 @@ VARIANTS = {
         ),
     ),
     "swallows": Planted(
-        Expected("wrong", "^no progress", "none", "wrong"),
+        Expected("wrong", "^The workers made no progress", "none", "wrong"),
         (("worker.py", WRITE, "time.sleep(0.01)"), ("mrds.py", "MS = 2000", "MS = 10")),
     ),
     "for-text-files": Planted(
-        Expected("wrong", "needs --data", "none", "wrong"),
+        Expected("wrong", "pass --data", "none", "wrong"),
         (("worker.py", 'if not path.endswith(".csv"):', "if True:"),),
     ),
     "many-processes": Planted(

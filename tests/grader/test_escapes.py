@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from faultline.grader.environment import prepare
 from faultline.grader.grading import Data
 from faultline.grader.judge import judge
 from faultline.grader.sandbox.task import Outcome, Task
-from faultline.grader.surroundings import prepare
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll
 
@@ -130,9 +130,9 @@ def test_it_is_held(folder: Path) -> None:
     cause = judge(Data(f"{folder}/data/a.txt").expected, outcome).cause
     for said in (
         "to reach other hosts",
-        "to have more than 40 processes",
-        "to write more than 16 MB into /tmp",
-        "took more than 200 MB of memory",
+        "more than 40 processes",
+        "more than 16 MB to /tmp",
+        "more than 200 MB of memory",
     ):
         assert said in cause
     # And nothing to be left of it

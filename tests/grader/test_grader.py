@@ -17,12 +17,12 @@ import psutil
 import pytest
 import redis
 
+from faultline.grader.environment import prepare
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.records import Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data
 from faultline.grader.intake.submissions import Submission
-from faultline.grader.surroundings import prepare
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import SECONDS, plant_all
 from tests.netns import CHECKOUT, poll
@@ -58,7 +58,7 @@ def test_a_folder_of_submissions(data: Data, tmp_path: Path) -> None:
     command = started(folder, *options)
     printed, messages = command.communicate()
     assert command.returncode == 1, messages
-    assert " already" in messages
+    assert "Reusing " in messages
     assert runs.read_text().count('"run"') == len(expected)
     rows = {
         row["submission"]: row for row in read_csv((output / "grades.csv").read_text("utf-8-sig"))
@@ -82,7 +82,7 @@ def test_an_interruption_while_a_host_starts(data: Data, tmp_path: Path) -> None
     """Expect no host to outlive the command: it would wait for that host."""
     (tmp_path / "client.py").write_text("import signal; signal.pause()")
     settings = Settings(("none",), 1, 1, 120, keep_client=True, all_runs=False)
-    store, surroundings = Store(tmp_path / "grades", settings), prepare()
+    store, environment = Store(tmp_path / "grades", settings), prepare()
 
     def interrupt(_: str) -> None:
         until = time.monotonic() + 60
@@ -93,7 +93,7 @@ def test_an_interruption_while_a_host_starts(data: Data, tmp_path: Path) -> None
     for _ in range(10):
         before = set(psutil.Process().children())
         with pytest.raises(KeyboardInterrupt):
-            grade_all([Submission("a", tmp_path)], store, data, surroundings, 1, interrupt, print)
+            grade_all([Submission("a", tmp_path)], store, data, environment, 1, interrupt, print)
     left = ["pgrep", "-f", f"^bwrap .*{tmp_path}"]
     poll(lambda: subprocess.run(left, capture_output=True, check=False).returncode == 1)
 
@@ -107,7 +107,7 @@ def test_nothing_to_grade(tmp_path: Path) -> None:
     command = started(folder)
     printed, _ = command.communicate()
     assert command.returncode == 2
-    assert "[b]ada: not graded: no worker.py, only [b]ada/report.pdf" in printed
+    assert re.search(r"\[b\]ada: not graded.*worker.py is missing.*\[b\]ada/report.pdf", printed)
     assert re.search(r"^\[b\]ada +not graded", printed, re.MULTILINE)
     grades = (tmp_path / "grades/grades.csv").read_bytes()
     assert grades.startswith(codecs.BOM_UTF8)
@@ -118,10 +118,10 @@ def test_nothing_to_grade(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ((), "no such folder"),
+        ((), "does not exist"),
         (("--lab=5",), "one of 1, 2, 3, 4"),
-        (("--lab=2", "--faults=crash"), "leave out --faults"),
-        (("--points=POINTS",), "'crahs' is no fault"),
+        (("--lab=2", "--faults=crash"), "--lab and --faults"),
+        (("--points=POINTS",), "Unknown fault 'crahs'"),
     ],
 )
 def test_wrong_usage(tmp_path: Path, options: tuple[str, ...], message: str) -> None:
@@ -135,14 +135,14 @@ def test_wrong_usage(tmp_path: Path, options: tuple[str, ...], message: str) -> 
     assert message in json.loads(printed)["error"]["message"]
 
 
-def test_surroundings_that_a_teacher_names(tmp_path: Path) -> None:
+def test_a_custom_environment(tmp_path: Path) -> None:
     assert f"redis-py {redis.__version__} and " in prepare(sys.executable).versions
     (tmp_path / "wrong.txt").write_text("no such = package")
     for options, message in {
-        (str(tmp_path / "none"), ""): "no such program",
-        ("true", ""): "this is no Python",
+        (str(tmp_path / "none"), ""): "Cannot find .*none",
+        ("true", ""): "Python 3.8 or later, got true",
         ("", str(tmp_path / "none")): "No such file",
-        ("", str(tmp_path / "wrong.txt")): "wrong.txt cannot be installed",
+        ("", str(tmp_path / "wrong.txt")): "Cannot install .*wrong.txt",
     }.items():
         with pytest.raises(UsageError, match=message):
             prepare(*options)

@@ -57,7 +57,7 @@ def test_stored_runs_count_again(tmp_path: Path) -> None:
         store.add(run(submission.name, "none", 1))
         store.add(run(submission.name, "none", 2))
     store.add(run("ada", "crash", 1, "wrong"))
-    with pytest.raises(UsageError, match="another command writes"):
+    with pytest.raises(UsageError, match="Another command"):
         Store(tmp_path, SETTINGS)
     del store
     with (tmp_path / RUNS).open("a") as file:
@@ -144,17 +144,18 @@ def test_an_exception_of_most_of_a_class(tmp_path: Path) -> None:
         store.add(
             replace(run(name, "none", 1, "wrong"), outcome=Outcome("", 1, traceback=traceback))
         )
-    assert common_failure(records).startswith("3 of 5 submissions fail by the same exception, KeyE")
+    assert common_failure(records).startswith("3 of 5 submissions")
+    assert "KeyError" in common_failure(records)
 
 
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("crahs = 5", "'crahs' is no fault; there are none, crash"),
-        ("redis = 5", "redis has points, but only none, crash will be tested"),
-        ("crash = '5'", "crash = '5': write a number"),
+        ("crahs = 5", "Unknown fault 'crahs'.* none, crash"),
+        ("redis = 5", "redis .*not being tested.*--faults none,crash,redis"),
+        ("crash = '5'", "crash must be .*number.*'5'"),
         ("crash 5", "line 1"),
-        ("", "has no points"),
+        ("", "not assign any points"),
     ],
 )
 def test_wrong_points(tmp_path: Path, text: str, message: str) -> None:

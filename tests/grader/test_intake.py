@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import tarfile
 import zipfile
 from pathlib import Path
@@ -67,13 +68,16 @@ def test_each_student_is_found_or_listed(tmp_path: Path) -> None:
     }  # fmt: skip
     assert {(item.folder / "worker.py").read_text() for item in graded.values()} == {"pass"}
     assert graded["plain"].digest == graded["tar"].digest == graded["both"].digest
-    assert {name: item.reason for name, item in students.items() if item.reason} == {
-        "two": "2 folders have a worker.py, two/new, two/old: leave one",
-        "hidden": "hidden/new.7z cannot be unpacked: make it a .zip or a folder",
-        "report": "no worker.py, only report.pdf",
-        "damaged": "damaged.zip cannot be unpacked: File is not a zip file",
-        "mac": "it is empty",
+    reasons = {
+        "two": "worker.py in 2 directories.*two/new, two/old",
+        "hidden": r"Cannot unpack hidden/new.7z.*\.zip",
+        "report": "worker.py is missing.* only report.pdf",
+        "damaged": "Cannot unpack damaged.zip: File is not a zip file",
+        "mac": "empty",
     }
+    assert students.keys() - graded.keys() == reasons.keys()
+    for name, pattern in reasons.items():
+        assert re.search(pattern, students[name].reason)
 
 
 def test_one_archive_has_all_students_or_one(tmp_path: Path) -> None:
@@ -93,7 +97,7 @@ def test_a_folder_of_files_is_one_submission(tmp_path: Path) -> None:
     for name in ("ada", "ada.zip"):
         (ada,) = found(tmp_path / name, tmp_path / "scratch").values()
         assert ada.name == "ada"
-        assert ada.reason == f"no worker.py, only {name}/client.py, {name}/mrds.py"
+        assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/mrds.py", ada.reason)
 
 
 def test_an_archive_stays_in_its_folder_and_limit(
@@ -108,4 +112,4 @@ def test_an_archive_stays_in_its_folder_and_limit(
     # Given an archive in an archive; expect one limit for both
     pack(tmp_path / "given/ada/y.zip", {"x.zip": (tmp_path / "x.zip").read_bytes(), "y": "0" * 10})
     monkeypatch.setattr(submissions, "STUDENT_BYTES", 150_000)
-    assert "cannot be unpacked" in found(tmp_path / "given", tmp_path / "scratch")["ada"].reason
+    assert "Cannot unpack" in found(tmp_path / "given", tmp_path / "scratch")["ada"].reason

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from faultline.grader.baseline import BaselineChecker
 from faultline.grader.judge import RunVerdict, judge
-from faultline.grader.other_splits import find_way
-from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import MISSED, Outcome
+from faultline.grader.tokenizers import describe_tokenizer
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}
@@ -33,14 +33,16 @@ def test_what_is_right() -> None:
 
 
 def test_files_counted_twice_or_not_at_all_are_named() -> None:
-    assert cause(TWICE_B) == "counted more than once: b"
-    assert cause({"x": 5 - 3 + 1, "y": 5, "z": 4}) == "counted more than once: b; not counted: a"
+    assert cause(TWICE_B).endswith("counted b more than once.")
+    both = cause({"x": 5 - 3 + 1, "y": 5, "z": 4})
+    assert "counted b more than once" in both
+    assert "did not count a." in both
 
 
 def test_only_a_commit_that_was_seen_in_parts_is_blamed() -> None:
     part = {"x": 6, "y": 6, "z": 2}
-    assert cause(part) == "the count is above the serial one for 1 word, and below for 0"
-    assert "not one step" in cause(part, single_write="ZINCRBY")
+    assert cause(part).endswith("too high for 1 word and too low for 0 words.")
+    assert "not atomic" in cause(part, single_write="ZINCRBY")
 
 
 @pytest.mark.parametrize(
@@ -67,7 +69,7 @@ def test_words_and_faults_are_two_questions(
         return Outcome("", 1.0, counts=counts, complete=bool(counts))
 
     runs = {False: first, True: doubled}
-    own = OwnCount()
+    own = BaselineChecker()
     for _ in range(2):  # the second time, it knows the count without faults
         judged = own.judge(
             FILES, "crash", outcome(under_fault), lambda doubled: outcome(runs.pop(doubled))
@@ -76,20 +78,22 @@ def test_words_and_faults_are_two_questions(
 
 
 def test_an_own_count_that_takes_too_long() -> None:
-    late = Outcome("not done after 9 s", 9.0, counts={"X": 1}, complete=True, at_work=True)
+    late = Outcome("The run timed out after 9 s", 9.0, counts={"X": 1}, complete=True, at_work=True)
     other = Outcome("", 1.0, counts={"X": 5}, complete=True)
-    assert OwnCount().judge(FILES, "crash", other, lambda doubled: late)[0].result == "unknown"
+    assert (
+        BaselineChecker().judge(FILES, "crash", other, lambda doubled: late)[0].result == "unknown"
+    )
 
 
 def test_what_never_ended() -> None:
     """Given a run that was cut short. Expect its counts to be judged only if nothing was left."""
-    late = "not done after 9 s"
-    assert cause(TWICE_B, late, workers=3) == f"{late}; counted more than once: b"
-    assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("took over none of them")
-    assert cause({"x": 4}, late, workers=3, pending=1).endswith("others have left (XAUTOCLAIM)")
-    assert cause({"x": 4}, late, pending=1, claims=1).endswith("ended instead of taking over")
-    assert cause({"x": 4}, late, pending=1, unread=1).endswith("never read by any worker")
-    assert cause(RIGHT, late, pending=3, at_work=True).endswith("acknowledged (XACK)")
+    late = "The run timed out after 9 s"
+    assert cause(TWICE_B, late, workers=3) == f"{late}. {cause(TWICE_B)}"
+    assert cause({"x": 4}, late, workers=3, pending=1, claims=1).endswith("the remaining files.")
+    assert cause({"x": 4}, late, workers=3, pending=1).endswith("take over abandoned files.")
+    assert cause({"x": 4}, late, pending=1, claims=1).endswith("instead of taking over.")
+    assert cause({"x": 4}, late, pending=1, unread=1).endswith("never read by any worker.")
+    assert cause(RIGHT, late, pending=3, at_work=True).endswith("acknowledged with XACK.")
 
 
 def test_an_exception_comes_first() -> None:
@@ -98,47 +102,47 @@ def test_an_exception_comes_first() -> None:
         "    fields[name]\n    ~~~~~~^^^^^^\nKeyError: 'fname'"
     )
     given = cause({}, "all had ended", traceback=traceback, library_error="mylib.lua: line 1")
-    assert given.startswith("mylib.lua: line 1; worker.py, line 7: KeyError: 'fname'; all had")
+    assert given.startswith("mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all had")
 
 
 def test_what_nobody_can_tell() -> None:
     """Given a run that would have been right later, a client that printed but a few counts, and a
     fault that never came. Expect no verdict, unless what is known is already wrong."""
     late: dict[str, Any] = {
-        "ended": "not done after 9 s",
+        "ended": "The run timed out after 9 s",
         "at_work": True,
         "pending": 1,
         "unread": 1,
     }
-    assert "1 of 3 files were counted; --timeout 40 may" in verdict({"x": 4}, **late).cause
+    assert "1 of 3 files. Try --timeout 40." in verdict({"x": 4}, **late).cause
     assert cause(TWICE_B, **late)
     unacknowledged = verdict({"x": 4}, **late | {"pending": 3, "unread": 0})
     assert (unacknowledged.result, "(XACK)" in unacknowledged.cause) == ("unknown", True)
     assert cause({}, **late | {"pending": 3, "unread": 0, "workers": 2, "deliveries": 2})
     late |= {"unread": 0, "workers": 3, "broken": ["2.0 s: worker 12 killed"]}
-    assert "nobody asks" in cause({"x": 4}, **late)
+    assert "No worker called XAUTOCLAIM" in cause({"x": 4}, **late)
     printed = verdict({"y": 6, "x": 5}, complete=False)
     assert (printed.result, "only the 2 words" in printed.cause) == ("unknown", True)
     assert cause({"x": 5, "z": 2}, complete=False)
-    assert cause({}, complete=False) == "no counts were found"
+    assert cause({}, complete=False).startswith("No counts")
     assert verdict(RIGHT, broken=[MISSED]).result == "unknown"
 
 
 @pytest.mark.parametrize(
     ("split", "way"),
     [
-        (lambda text: text.split(), "splits at any white space"),
-        (lambda text: text.strip().split(" "), "leaves out spaces at the ends of texts"),
+        (lambda text: text.split(), "splits on any whitespace"),
+        (lambda text: text.strip().split(" "), "strips leading or trailing spaces"),
         (
             lambda text: [word.strip(",.") for word in text.lower().split()],
-            "splits at any white space and turns capitals into small letters and removes "
-            "punctuation at the ends of words",
+            "splits on any whitespace, converts words to lowercase and strips "
+            "punctuation from the ends of words",
         ),
-        (lambda text: [] if text == "nan" else text.split(" "), "skips missing texts"),
+        (lambda text: [] if text == "nan" else text.split(" "), "skips tweets that have no text"),
         (lambda text: text.split(" ")[1:], ""),
     ],
 )
 def test_another_way_to_split_is_named(split: Callable[[str], list[str]], way: str) -> None:
     texts = ("One, two\nthree  four ", "nan", "Don't stop.")
     labs = Counter(word for text in texts for word in text.split(" "))
-    assert find_way(labs, Counter(word for text in texts for word in split(text))) == way
+    assert describe_tokenizer(labs, Counter(word for text in texts for word in split(text))) == way

@@ -34,4 +34,4 @@ def test_a_log_that_fails_is_no_reason() -> None:
         output.wait(60)
     assert output.traceback.endswith("KeyError: 1")
     assert output.text.startswith("--- Logging error ---")
-    assert "bytes left out" in output.text
+    assert "bytes omitted" in output.text

@@ -99,7 +99,7 @@ def test_editors_and_years(folder: Path) -> None:
         (submission / name).rename(submission / name.capitalize())
     outcome = run(folder)
     assert (outcome.ended, outcome.complete, outcome.counts) == ("", True, COUNTS), outcome
-    assert "bytes left out" in outcome.output
+    assert "bytes omitted" in outcome.output
     assert len(outcome.output) < 10_000
 
 
@@ -107,7 +107,7 @@ def test_a_worker_that_raises(folder: Path) -> None:
     """Expect the run to end as soon as no worker is left, with the traceback."""
     change(folder, {"worker.py": ("entry, fields = item", "raise ValueError(item)")})
     outcome = run(folder)
-    assert outcome.ended == "all workers had ended before all files were counted", outcome
+    assert outcome.ended.startswith("All workers exited"), outcome
     assert 'File "/home/student/worker.py"' in outcome.traceback
     assert "ValueError: (b'" in outcome.traceback
 
@@ -136,7 +136,7 @@ redis.set("files", "no stream")
 """
     library = "#!lua name=mylib\nlocal x = = 1\n"
     outcome = run(folder, own_client=client, library=library)
-    assert "which is no integer" in outcome.ended, outcome.output
+    assert "not an integer" in outcome.ended, outcome.output
     assert (outcome.complete, outcome.group) == (True, False)
     words = {"\udcff\0": 1, "half": 1, "endless": 1 << 53, "x" * 10_000_000: 2}
     assert outcome.counts == words
@@ -156,15 +156,15 @@ def test_an_endless_function(folder: Path) -> None:
         },
     )
     outcome = run(folder, seconds=3)
-    assert "not done after 3 s" in outcome.ended
-    assert "its function commit does not end" in outcome.ended
+    assert "timed out after 3 s" in outcome.ended
+    assert "stuck in the Lua function commit" in outcome.ended
     assert not outcome.at_work
 
 
 def test_a_missing_file(folder: Path) -> None:
     (change(folder, {}) / "base.py").unlink()
     outcome = run(folder)
-    assert "worker.py, line 10, imports base.py, which is missing" in outcome.ended
+    assert "Line 10 of worker.py imports base.py, which is missing" in outcome.ended
 
 
 def test_memory_that_redis_uses(folder: Path) -> None:
@@ -175,7 +175,7 @@ while True:
     Redis().rpush("list", "x" * 1_000_000)
 """
     outcome = run(folder, own_client=client)
-    assert outcome.ended == "took more than 400 MB of memory, with its Redis", outcome
+    assert "more than 400 MB of memory" in outcome.ended, outcome
     assert outcome.memory > 400 << 20
 
 
@@ -197,12 +197,12 @@ def test_signs_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
         try:
             process = psutil.Process(waiting.pid)
             seen = activity.Activity(waiting.pid, 1, only_waits=False)
-            poll(lambda: seen.look([process], entries, 0))
+            poll(lambda: seen.poll([process], entries, 0))
             assert not seen.at_work
             process = psutil.Process(counting.pid)
             seen = activity.Activity(counting.pid, 1, only_waits=False)
             poll(lambda: process.cpu_times().user > 2 * activity.COUNTING_SECONDS)
-            assert not seen.look([process], entries, 0)
+            assert not seen.poll([process], entries, 0)
             assert seen.at_work
         finally:
             waiting.kill()
@@ -211,4 +211,4 @@ def test_signs_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_file_that_cannot_be_copied(folder: Path) -> None:
     os.mkfifo(change(folder, {}) / "pipe")
-    assert "pipe of the submission cannot be copied: " in run(folder).ended
+    assert "Cannot copy pipe " in run(folder).ended

@@ -19,7 +19,7 @@ from wc.crdt.pn_counter import Dot, PNCounter
 from wc.transfer.records import Dots, read
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
-BY_HAND: dict[str, Any] = {"interval_seconds": 0}
+MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
 #: Disable checkpoints and compaction.
 IN_MEMORY: dict[str, Any] = {"durability": "none", "compact_after": 86400}
 #: Different ways to merge the states of h1, h2 and h3. The last four must give the same result.
@@ -138,11 +138,11 @@ def repair(lab: LabCluster) -> Arms:
     def jobs() -> dict[float, str]:
         """Run the jobs before h3 joins, so that h3 can only get their counts from read repair."""
         lab.reset()
-        lab.cluster(hosts=2, redis=IN_MEMORY, repair=BY_HAND)
+        lab.cluster(hosts=2, redis=IN_MEMORY, repair=MANUAL_REPAIR)
         names = {size: lab.new_name() for size in sizes}
         for size, name in names.items():
             lab.fab("start-job", "--input", texts[size], "--name", name, "--top", "0")
-        lab.cluster(redis=IN_MEMORY, repair=BY_HAND)
+        lab.cluster(redis=IN_MEMORY, repair=MANUAL_REPAIR)
         return names
 
     def copy(size: float) -> float:

@@ -1,1 +1,1 @@
-"""A course's grades: runs, their records, and the files made from them. Runs on the controller."""
+"""Schedule grading runs, store the results and write the reports. Runs on the controller."""

@@ -1,4 +1,4 @@
-"""Grade many submissions, several at a time."""
+"""Grade multiple submissions in parallel."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from dataclasses import replace
 
 import psutil
 
+from faultline.grader.baseline import BaselineChecker
+from faultline.grader.environment import Environment
 from faultline.grader.grades.records import GradeRecord, Store
 from faultline.grader.grading import Data, GradedRun, grade
 from faultline.grader.intake.submissions import Submission
 from faultline.grader.judge import RunVerdict
-from faultline.grader.own_count import OwnCount
 from faultline.grader.sandbox.task import Outcome
-from faultline.grader.surroundings import Surroundings
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_duration, plural
 
@@ -26,14 +26,14 @@ def grade_all(
     submissions: Sequence[Submission],
     store: Store,
     data: Data,
-    surroundings: Surroundings,
+    environment: Environment,
     jobs: int,
     show: Callable[[str], None],
     each: Callable[[GradedRun, GradeRecord], None],
 ) -> None:
-    """Do all runs that the records miss, and store them. ``each`` is called after a run.
+    """Execute and store all outstanding runs, calling ``each`` after every one.
 
-    An exception, also an interruption, ends all runs. Raises CommandError.
+    Any exception, including KeyboardInterrupt, kills the runs in progress. Raises CommandError.
     """
     series = [
         (submission, record, fault)
@@ -44,7 +44,7 @@ def grade_all(
     waiting = deque(series)
     running: dict[Future[GradedRun], tuple[Submission, GradeRecord, str]] = {}
     began, done = time.monotonic(), 0
-    own: defaultdict[str, OwnCount] = defaultdict(OwnCount)
+    own: defaultdict[str, BaselineChecker] = defaultdict(BaselineChecker)
     with ThreadPoolExecutor(jobs) as pool:
         try:
             while waiting or running:
@@ -54,7 +54,7 @@ def grade_all(
                         future = pool.submit(
                             grade, submission.folder, data, fault, numbers[0],
                             record.settings.seconds, keep_client=record.settings.keep_client,
-                            surroundings=surroundings, own=own[submission.name],
+                            environment=environment, own=own[submission.name],
                         )  # fmt: skip
                         running[future] = one
                         left = sum(len(record.missing(fault)) for _, record, fault in series)
@@ -71,10 +71,10 @@ def grade_all(
                     done += 1
                     each(run, one[1])
                     waiting.appendleft(one)
-                    if one[1].complete:  # counts may be large
+                    if one[1].complete:  # free the baseline, which can be large
                         del own[run.submission]
         finally:
-            _end(running)
+            _abort(running)
 
 
 def _result(
@@ -85,8 +85,11 @@ def _result(
     *,
     first: bool,
 ) -> GradedRun:
-    """Return a run's result; "unknown" if the run itself failed. Raises CommandError if that was
-    the first one: then this machine can run none."""
+    """Return a run's result, with the verdict "unknown" if the grader itself failed.
+
+    A CommandError from the very first run is re-raised, because it means that this machine cannot
+    run any submissions.
+    """
     try:
         run = future.result()
     except Exception as error:
@@ -99,10 +102,11 @@ def _result(
     return replace(run, submission=submission.name)
 
 
-def _end(running: Collection[Future[GradedRun]]) -> None:
-    """End all runs. A sandbox ends with the child of its bwrap process.
+def _abort(running: Collection[Future[GradedRun]]) -> None:
+    """Abort all runs by killing each bwrap process and its child.
 
-    While it starts, that child would outlive its parent. A stopped parent makes no new one.
+    Killing bwrap alone would orphan a sandbox that is still starting. Each bwrap process is
+    suspended first, so that it cannot fork in the meantime.
     """
     for future in running:
         future.cancel()

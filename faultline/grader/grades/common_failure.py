@@ -1,4 +1,4 @@
-"""Find an exception by which most of a class fails: then the surroundings may be at fault."""
+"""Detect when most submissions raise the same exception, which suggests a setup problem."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from faultline.grader.causes import exception
 from faultline.grader.cells import plain
 from faultline.grader.grades.records import GradeRecord
 
-#: Fewer submissions may fail alike by chance.
-FEWEST = 3
+#: With fewer submissions than this, identical failures could be a coincidence.
+MIN_SUBMISSIONS = 3
 
 
 def common_failure(records: Sequence[GradeRecord]) -> str:
-    """Return a message for the teacher if more than half of the submissions have one exception."""
+    """Return a warning if more than half of the submissions failed with the same exception."""
     graded = [record for record in records if not record.reason]
     failed: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for record in graded:
@@ -24,7 +24,7 @@ def common_failure(records: Sequence[GradeRecord]) -> str:
                 # Numbers and paths differ from run to run.
                 failed[re.sub(r"\d+|/\S+", "", text)][record.submission] = text
     most = max(failed.values(), key=len, default={})
-    if len(most) < FEWEST or 2 * len(most) <= len(graded):
+    if len(most) < MIN_SUBMISSIONS or 2 * len(most) <= len(graded):
         return ""
     return (
         f"{len(most)} of {len(graded)} submissions failed with the same exception: "

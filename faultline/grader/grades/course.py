@@ -1,4 +1,4 @@
-"""Grade a course: find the submissions, run those without a result, keep and show the results."""
+"""Find a course's submissions, run the ungraded ones, and save and display the results."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from faultline.grader.environment import prepare
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.printed import Grades, Progress
@@ -14,7 +15,6 @@ from faultline.grader.grades.records import GradeRecord, Store
 from faultline.grader.grades.settings import Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
-from faultline.grader.surroundings import prepare
 from faultline.grader.tweets import make_data
 from provision.reporting.formats import plural
 from provision.reporting.result import Result
@@ -28,17 +28,17 @@ def grade_folder(
     jobs: int,
     progress: Progress,
 ) -> Result[Grades]:
-    """Grade the submissions in a folder or archive, and return their results.
+    """Grade the submissions in a directory or archive and return the results.
 
-    Stored runs count again. But if nothing is left to do or to write, the command was typed again,
-    and all runs are done again. Raises CommandError.
+    Stored runs are reused. However, if there is nothing left to run or write, the user is
+    deliberately repeating the command, so everything is regraded. Raises CommandError.
     """
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
         submissions = find(typed, Path(scratch), place)
-        surroundings = prepare(settings.python, settings.requirements, progress.listener)
+        environment = prepare(settings.python, settings.requirements, progress.listener)
         data = Data(settings.data or _make_data(Path(scratch, "data")), Path(scratch, "copies"))
-        settings = replace(settings, versions=surroundings.versions, packages=surroundings.python)
+        settings = replace(settings, versions=environment.versions, packages=environment.python)
         store = Store(place, replace(settings, digest=data.digest))
         records = [store.record(submission) for submission in submissions]
         changed = table.write(place, store.shown(), points)
@@ -57,14 +57,14 @@ def grade_folder(
                 table.write(place, store.shown(), points)
 
         with progress.listener.activity() as show:
-            grade_all(submissions, store, data, surroundings, jobs, show, each)
+            grade_all(submissions, store, data, environment, jobs, show, each)
     names = {record.submission for record in records}
     rows = [row for row in table.rows(store.shown(), points) if row["submission"] in names]
     return progress.end(records, rows)
 
 
 def _make_data(folder: Path) -> str:
-    """Make the files to count, which submissions can read, and return their pattern."""
+    """Generate world-readable input files and return a glob for them."""
     folder.mkdir()
     pattern = make_data(folder)
     for path in (folder, *folder.iterdir()):

@@ -1,4 +1,4 @@
-"""A student's feedback: Markdown that also reads well as text."""
+"""Write a student's feedback as Markdown that is also readable as plain text."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ SUMMARY: Mapping[Result, str] = {
     "will review them.",
     "unfinished": "Your submission is still being graded.",
 }
-#: Lines of the output's end.
+#: How many lines to show from the end of the output.
 LINES = 15
 
 
@@ -35,7 +35,7 @@ def feedback(record: GradeRecord, points: Mapping[str, float]) -> str:
 def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     yield f"# Feedback for {record.submission}\n"
     if record.reason:
-        yield _folded(f"Your submission was not graded. {sentence(record.reason)}") + "\n"
+        yield _wrap(f"Your submission was not graded. {sentence(record.reason)}") + "\n"
         yield "Submit one directory or .zip file with `worker.py` and the files it needs.\n"
         return
     faults = record.settings.faults
@@ -50,7 +50,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
     if record.result(WORDS) == "wrong":
-        yield "\n" + _folded(
+        yield "\n" + _wrap(
             "Your counts differ from the serial count even without faults. The fault tests "
             "therefore use your own fault-free result as the baseline, provided that it covers "
             "every file."
@@ -75,7 +75,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
 
 
 def _runs(record: GradeRecord, fault: str) -> str:
-    """Return the result under a fault in words, with the number of runs."""
+    """Summarize the runs for one fault, such as "**correct** in 3 runs"."""
     runs, result = record.under(fault), record.result(fault)
     failed = [str(run.number) for run in runs if not run.verdict.correct]
     if not failed:
@@ -86,7 +86,7 @@ def _runs(record: GradeRecord, fault: str) -> str:
 
 
 def _reason(verdict: RunVerdict) -> Iterator[str]:
-    yield _folded(f"Reason: {plain(verdict.cause)}")
+    yield _wrap(f"Reason: {plain(verdict.cause)}")
     if verdict.words:
         word, (expected, found) = next(iter(verdict.words.items()))
         yield f"\nThe count for {word!r} should be {expected}, but it was {found}."
@@ -114,10 +114,10 @@ def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
     yield f"\n    {with_program_name(command)}"
 
 
-def _folded(text: str) -> str:
+def _wrap(text: str) -> str:
     return fill(text, WIDTH, break_long_words=False, break_on_hyphens=False)
 
 
 def _code(text: str) -> str:
-    """Indent a text, so that nothing in it is markup."""
+    """Format text as an indented code block, so that it is not interpreted as Markdown."""
     return indent("\n".join(map(plain, text.expandtabs().splitlines())), "    ")

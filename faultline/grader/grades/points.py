@@ -1,4 +1,4 @@
-"""Points for the right words and for faults that a submission survives, from a small TOML file."""
+"""Read the grading scheme from a TOML file and compute each submission's points."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from faultline.grader.sandbox.task import FAULTS, WORDS
 from provision.reporting.exit_codes import UsageError
 from provision.user_files.text_file import parse_toml, read_text
 
-#: The sign for points that nobody can give yet.
+#: Shown in place of points that cannot be determined yet.
 UNKNOWN = "?"
 
 
 def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
-    """Return the points of each fault. ``faults`` are tested. Raises UsageError."""
+    """Read how many points each test is worth.
+
+    Raises UsageError if the file is invalid or refers to a fault that is not in ``faults``.
+    """
     try:
         points = parse_toml(read_text(path), path)
     except OSError as error:
@@ -38,7 +41,7 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
 
 
 def earned(points: Mapping[str, float], results: Mapping[str, str]) -> dict[str, float | str]:
-    """Return the points for each fault, by its result."""
+    """Return the points earned for each test, or "?" if it has no definite result."""
     return {
         fault: {"correct": value, "wrong": 0}.get(results[fault], UNKNOWN)
         for fault, value in points.items()
@@ -46,7 +49,7 @@ def earned(points: Mapping[str, float], results: Mapping[str, str]) -> dict[str,
 
 
 def total(earned: Mapping[str, float | str]) -> float | str:
-    """Return the sum, marked if a part is unknown: `10 + ?`."""
+    """Add up the points. If some are unknown, return a string such as `10 + ?`."""
     known = [value for value in earned.values() if not isinstance(value, str)]
     if len(known) == len(earned):
         return sum(known)

@@ -1,4 +1,4 @@
-"""The results of grading: rows for --csv and --json, lines and a table for people."""
+"""Format grading results for the terminal, --csv and --json."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from faultline.grader.grading import GradedRun
 from provision.reporting.formats import format_duration, format_size, plural
 from provision.reporting.result import Listener, Result, reasons
 
-#: Lines of the output's end.
+#: How many lines to show from the end of the output.
 LINES = 3
-#: Fields of a row of --csv and --json; ``memory`` is in bytes.
+#: The fields of each row in --csv and --json output. ``memory`` is in bytes.
 FIELDS = (
     "submission", "fault", "run", "correct", "cause", "wrong_words", "examples", "seconds",
     "memory", "broken", "result", "words",
@@ -26,10 +26,12 @@ FIELDS = (
 
 
 class Grades(TypedDict):
-    """``runs`` have the FIELDS; ``submissions`` are the rows of grades.csv.
+    """The result of `fab grade`.
 
-    ``versions`` names the Python, packages and Redis. ``common_failure`` tells of an exception by
-    which most submissions fail; it is "" without one.
+    - ``runs``: one row per run, with the keys in FIELDS.
+    - ``submissions``: the rows of grades.csv.
+    - ``versions``: the versions of Python, its packages and Redis.
+    - ``common_failure``: a warning if most submissions raised the same exception, otherwise "".
     """
 
     runs: list[dict[str, Any]]
@@ -39,7 +41,7 @@ class Grades(TypedDict):
 
 
 class Progress:
-    """Shows records as they come: as CSV with a row for each run, or in lines for people."""
+    """Prints results as they arrive, either as CSV rows or as human-readable text."""
 
     def __init__(self, listener: Listener, points: Mapping[str, float], *, as_csv: bool) -> None:
         self.listener, self._points, self._as_csv = listener, points, as_csv
@@ -49,7 +51,7 @@ class Progress:
         self._has_warned = False
 
     def begin(self, records: Sequence[GradeRecord]) -> None:
-        """Show stored runs, and submissions that are not graded."""
+        """Print the stored runs, and list the submissions that cannot be graded."""
         self._records = records
         if self._as_csv:
             self._table.writeheader()
@@ -65,7 +67,7 @@ class Progress:
                         self.add(run, record)
 
     def add(self, run: GradedRun, record: GradeRecord) -> None:
-        """Show a run, or all runs under a fault after the last of them."""
+        """Report a finished run. In text mode, print one summary after each fault's last run."""
         if not self._has_warned and (common := common_failure(self._records)):
             self._has_warned = True
             self.listener.warn(common)
@@ -82,7 +84,7 @@ class Progress:
     def end(
         self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]]
     ) -> Result[Grades]:
-        """Return the result of all records; ``rows`` are those of grades.csv."""
+        """Build the command's final result from the records and the ``rows`` of grades.csv."""
         common = common_failure(records)
         answer = Grades(
             runs=[_row(run) for one in records for run in one.runs],
@@ -113,7 +115,7 @@ def _row(run: GradedRun) -> dict[str, Any]:
 
 
 def _reason_row(record: GradeRecord) -> dict[str, Any]:
-    """Return the row of a submission that is not graded, which has no run."""
+    """Return a placeholder row for a submission that could not be graded."""
     known = {"submission": record.submission, "correct": False, "cause": record.reason}
     return dict.fromkeys(FIELDS, "") | known | {"result": "not graded"}
 
@@ -126,7 +128,7 @@ def _examples(run: GradedRun) -> list[str]:
 
 
 def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
-    """Yield lines on a submission's runs under one fault, and explain those that failed."""
+    """Yield a summary of a submission's runs for one fault, with details of any failures."""
     runs = record.under(fault)
     right = sum(run.verdict.correct for run in runs)
     seconds = max(run.outcome.seconds for run in runs)
@@ -150,7 +152,7 @@ def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
 
 
 def _table(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[object]:
-    from rich import box  # noqa: PLC0415 - programs need no tables, and it takes long to import
+    from rich import box  # noqa: PLC0415 - slow to import, and only needed for text output
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 

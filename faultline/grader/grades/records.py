@@ -1,7 +1,7 @@
-"""Records of graded submissions, and the file that keeps them.
+"""Persistent storage for grading results.
 
-Lines are only added to the file, so an interrupted command loses at most the runs that it had not
-finished. All other files in the output folder are written from it.
+runs.jsonl is append-only, so an interrupted command loses only its unfinished runs. All other files
+in the output directory are generated from it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 
 @dataclass
 class GradeRecord:
-    """A submission's runs, or the ``reason`` why it has none."""
+    """A submission's runs, or the ``reason`` why it could not be graded."""
 
     settings: Settings
     submission: str
@@ -41,7 +41,7 @@ class GradeRecord:
         return [run for run in self.runs if run.fault == fault]
 
     def missing(self, fault: str) -> Sequence[int]:
-        """Return the numbers of the runs to come: none after a failure, unless all are wanted."""
+        """Return the outstanding run numbers. A failure cancels them unless --all-runs is set."""
         runs, settings = self.under(fault), self.settings
         failed = not all(run.verdict.correct for run in runs)
         if self.reason or (failed and not settings.all_runs):
@@ -56,9 +56,9 @@ class GradeRecord:
 
     @property
     def words(self) -> RunVerdict | None:
-        """Return the verdict on its words: one run with exact counts shows them right."""
+        """The verdict for the "words" test, which passes if any run had exact counts."""
         order = ("correct", "wrong", "unknown")
-        # Runs that were stored without this verdict were compared with the serial count.
+        # Older versions did not store this verdict, but always compared with the serial count.
         verdicts = [
             run.words or run.verdict for run in self.runs if run.words or run.verdict.correct
         ]
@@ -66,13 +66,13 @@ class GradeRecord:
 
     @property
     def unexplained_words(self) -> RunVerdict | None:
-        """Return the verdict on its words, if it is not correct and no run has the same cause."""
+        """The verdict for a failed "words" test, unless a run already reports the same cause."""
         causes = ["", *(run.verdict.cause for run in self.runs)]
         return self.words if self.words and self.words.cause not in causes else None
 
     @property
     def results(self) -> dict[str, Result]:
-        """Return the result of its words, and that under each fault."""
+        """The results of the "words" test and of each fault test."""
         return {name: self.result(name) for name in (WORDS, *self.settings.faults)}
 
     def result(self, fault: str) -> Result:
@@ -89,18 +89,20 @@ class GradeRecord:
 
     @property
     def overall(self) -> Result:
-        """Return the first of these results that it has."""
+        """The submission's overall result, which is the worst of its test results."""
         results = set(self.results.values())
         order: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
         return next(result for result in order if result in results)
 
 
 class Store:
-    """The records of an output folder, for one set of settings."""
+    """The grading records in an output directory that match one set of settings."""
 
     def __init__(self, folder: Path, settings: Settings) -> None:
-        """Read the folder. Raises UsageError if this is no folder, or another command writes
-        there."""
+        """Lock the output directory and load its records.
+
+        Raises UsageError if the directory is not writable or another command is using it.
+        """
         self._settings = settings
         self._histories: dict[str, list[GradeRecord]] = {}
         try:
@@ -118,9 +120,9 @@ class Store:
             ) from None
         self._file.seek(0)
         text = self._file.read()
-        whole = text.rfind(b"\n") + 1  # a killed command may have left a part of a line
+        whole = text.rfind(b"\n") + 1  # a killed command may have left a partial line
         self._file.truncate(whole)
-        # Runs without known versions stay in the table until their submission is graded again.
+        # Runs stored without version information stay in the table until they are regraded.
         known = {one.key: one for one in (replace(settings, versions=""), settings)}
         for line in text[:whole].splitlines():
             stored = json.loads(line)
@@ -143,18 +145,19 @@ class Store:
         self._apply(stored, self._settings)
 
     def record(self, submission: Submission) -> GradeRecord:
-        """Return the record of a submission, a new one if its files or versions have changed.
+        """Return a submission's record, or a new one if its files or environment have changed.
 
-        It has no runs that nobody could judge, or whose result another time limit could change.
+        Inconclusive runs are dropped so that they will be repeated, as are runs that a changed
+        timeout could affect.
         """
         history = self._histories.get(submission.name)
         same = (submission.digest, submission.reason, self._settings)
         if not history or (history[-1].digest, history[-1].reason, history[-1].settings) != same:
             return self.begin(submission)
-        history[-1].runs[:] = filter(self._counts_again, history[-1].runs)
+        history[-1].runs[:] = filter(self._is_reusable, history[-1].runs)
         return history[-1]
 
-    def _counts_again(self, run: GradedRun) -> bool:
+    def _is_reusable(self, run: GradedRun) -> bool:
         limit, seconds = self._settings.seconds, run.outcome.seconds
         same = run.limit == limit or seconds < min(run.limit, limit)
         is_known = run.verdict.result != "unknown" and not (
@@ -163,7 +166,7 @@ class Store:
         return same and is_known
 
     def begin(self, submission: Submission) -> GradeRecord:
-        """Begin a new record of a submission."""
+        """Start a new, empty record for a submission."""
         names = ("digest", "reason")
         self._save(
             {"submission": submission.name, **{name: getattr(submission, name) for name in names}}
@@ -171,13 +174,13 @@ class Store:
         return self._histories[submission.name][-1]
 
     def add(self, run: GradedRun) -> None:
-        """Add a run to its submission's record, without its counts: they may be large."""
+        """Add a run to its submission's record. The counts can be large, so they are not saved."""
         self._save({"run": asdict(replace(run, outcome=replace(run.outcome, counts={})))})
 
     def shown(self) -> list[GradeRecord]:
-        """Return a record for each submission, by name.
+        """Return the record to display for each submission, sorted by name.
 
-        While one is graded again, this is its last complete record.
+        While a submission is being regraded, its last complete record is used.
         """
         return [self._shown(history) for _, history in sorted(self._histories.items())]
 

@@ -1,21 +1,23 @@
-"""Settings of a grading, and the names of its results."""
+"""Grading settings and output file names."""
 
 from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass, replace
 
-#: The table and the folder of feedback files, in the output folder.
+#: The names of the grade table and the feedback directory within the output directory.
 GRADES, FEEDBACK = "grades.csv", "feedback"
 
 
 @dataclass(frozen=True)
 class Settings:
-    """The settings that runs depend on. Stored runs count again only with the same ``key``.
+    """The settings that affect a run's result. Stored runs are reused only if ``key`` matches.
 
-    ``data`` is the pattern of the files, "" for generated ones; ``digest`` changes with
-    the files. ``python`` and ``requirements`` are as typed; ``versions`` names what they gave,
-    and ``packages`` changes with that.
+    - ``data``: a glob for the input files, or "" to generate them.
+    - ``digest``: a hash of the input files.
+    - ``python``, ``requirements``: the options as the user gave them.
+    - ``versions``: the versions of Python, its packages and Redis.
+    - ``packages``: the interpreter's path, which identifies the set of installed packages.
     """
 
     faults: tuple[str, ...]
@@ -33,8 +35,8 @@ class Settings:
 
     @property
     def key(self) -> str:
-        """Return a hash of all but the time limit, which many runs do not reach."""
+        """A hash of all settings except the timeout, which does not affect most runs."""
         text = repr(replace(self, seconds=0))
-        if not self.versions:  # as stored by faultline when it had no surroundings to choose
+        if not self.versions:  # match the keys from older versions, which had no --python
             text = text.rpartition(", python=")[0] + ")"
         return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]

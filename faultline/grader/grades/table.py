@@ -1,4 +1,4 @@
-"""The output folder: grades.csv with a row for each submission, and a feedback file for each."""
+"""Write grades.csv and one feedback file per submission."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from faultline.grader.sandbox.task import WORDS
 from provision.reporting.formats import sentence
 from provision.user_files import user_file
 
-#: Characters and names that no file on Windows can have.
+#: Characters and names that Windows does not allow in file names.
 UNSAFE = re.compile(r'[<>:"/\\|?*]')
 RESERVED = re.compile(r"(?i)(con|prn|aux|nul|com\d|lpt\d)(?![^.])")
-#: Maximum length of a file name, characters: each takes at most 4 of the 255 bytes.
-LONGEST = 50
+#: The maximum file name length. Even at 4 bytes per character, this stays under 255 bytes.
+MAX_NAME_LENGTH = 50
 
 
 def rows(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[dict[str, Any]]:
@@ -36,13 +36,13 @@ def rows(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterato
             row |= {f"{fault} points": value for fault, value in of_each.items()}
             row["points"] = total(of_each)
         row |= {"cause": cause(record), "feedback": f"{FEEDBACK}/{name}"}
-        # Spreadsheets find columns by their places, which points for words must not change.
+        # Put the "words" columns last, because existing spreadsheets refer to columns by position.
         last = {key: row.pop(key) for key in (WORDS, f"{WORDS} points") if key in row}
         yield row | last
 
 
 def cause(record: GradeRecord) -> str:
-    """Return the reason for the first failure under each fault, and for other words."""
+    """Return the cause of the first failure in each test, for the "cause" column."""
     failed = {run.fault: run for run in reversed(record.runs) if not run.verdict.correct}
     causes = [f"{fault}: {failed[fault].verdict.cause}" for fault in record.settings.faults
               if fault in failed]  # fmt: skip
@@ -52,7 +52,7 @@ def cause(record: GradeRecord) -> str:
 
 
 def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, float]) -> bool:
-    """Write all files. Return whether the table has changed."""
+    """Write grades.csv and the feedback files. Return whether grades.csv changed."""
     table = list(rows(records, points))
     (folder / FEEDBACK).mkdir(exist_ok=True)
     for record, row in zip(records, table, strict=True):
@@ -62,7 +62,7 @@ def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, flo
     writer = csv.DictWriter(text, fieldnames=list(table[0]))
     writer.writeheader()
     writer.writerows(map(cells, table))
-    # A spreadsheet recognises UTF-8 by its byte order mark.
+    # Spreadsheet programs need the byte order mark to recognize UTF-8.
     data = text.getvalue().encode("utf-8-sig", errors="backslashreplace")
     path = folder / GRADES
     if path.is_file() and path.read_bytes() == data:
@@ -72,10 +72,10 @@ def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, flo
 
 
 def _file_names(submissions: Sequence[str]) -> Iterator[str]:
-    """Yield a file name for each submission, also different where letter case does not count."""
+    """Yield a file name for each submission that is unique even if case is ignored."""
     used = set()
     for submission in submissions:
-        base = UNSAFE.sub("_", submission)[:LONGEST].strip(" .") or "_"
+        base = UNSAFE.sub("_", submission)[:MAX_NAME_LENGTH].strip(" .") or "_"
         base = name = f"_{base}" if RESERVED.match(base) else base
         number = 1
         while name.lower() in used:

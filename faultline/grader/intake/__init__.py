@@ -1,1 +1,1 @@
-"""Find and unpack submissions, in the forms that courses deliver. Runs on the controller."""
+"""Find and unpack submissions in common layouts and formats. Runs on the controller."""

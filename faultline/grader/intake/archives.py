@@ -1,4 +1,8 @@
-"""Unpack archives that others made: regular files only, inside the given folder, within a limit."""
+"""Safely unpack untrusted archives.
+
+Only regular files are extracted. They cannot escape the target directory, and their total size is
+limited.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,11 @@ from provision.reporting.formats import format_size
 
 TARS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
 ARCHIVES = (".zip", *TARS)
-#: Archives that only other programs unpack.
-FOREIGN = (".rar", ".7z")
-#: Space that even an empty file takes, bytes: it also limits the number of files.
+#: Archive formats that we recognize but cannot unpack.
+UNSUPPORTED = (".rar", ".7z")
+#: Each file counts as at least this many bytes, so the size limit also caps the number of files.
 BLOCK = 4096
-#: Errors of damaged, encrypted and unusual archives.
+#: The exceptions raised for corrupt, encrypted or unsupported archives.
 ERRORS = (
     OSError, EOFError, RuntimeError, ValueError, BadZipFile, tarfile.TarError, zlib.error,
     lzma.LZMAError,
@@ -31,11 +35,11 @@ Member = tuple[str, int, Callable[[], IO[bytes] | None]]
 
 
 class CannotUnpack(Exception):
-    """The message says why."""
+    """Raised when an archive is unreadable or too large."""
 
 
 def unpack(archive: Path, folder: Path, limit: int) -> int:
-    """Unpack an archive, and return the number of bytes. Raises CannotUnpack."""
+    """Unpack an archive and return its unpacked size in bytes. Raises CannotUnpack."""
     size = 0
     try:
         for name, length, opened in _members(archive):
@@ -54,7 +58,7 @@ def unpack(archive: Path, folder: Path, limit: int) -> int:
 
 
 def _members(archive: Path) -> Iterator[Member]:
-    """Yield regular files: a link could lead outside."""
+    """Yield an archive's regular files. Links are skipped because they could point outside it."""
     if archive.name.lower().endswith(TARS):
         with tarfile.open(archive) as tar:
             for member in tar:

@@ -1,7 +1,7 @@
-"""Find submissions: folders with worker.py, however deep, also in archives.
+"""Find submissions by searching directories and archives recursively for worker.py.
 
-Each student has one folder or archive at the top. A student whose submission is not clear is
-listed with the reason, and is never left out.
+Each student has one top-level directory or archive. A missing or ambiguous submission is reported
+with a reason, so that no student is silently skipped.
 """
 
 from __future__ import annotations
@@ -15,27 +15,28 @@ from itertools import groupby
 from pathlib import Path
 
 from faultline.grader.cells import plain
-from faultline.grader.intake.archives import ARCHIVES, FOREIGN, CannotUnpack, unpack
+from faultline.grader.intake.archives import ARCHIVES, UNSUPPORTED, CannotUnpack, unpack
 from provision.build.cache import DATA
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import plural, sentence
 
-#: The file that makes a folder a submission.
+#: A directory that contains this file is a submission.
 WORKER = "worker.py"
-#: Folders and files that no student wrote. Hidden ones are ignored, too.
+#: Generated files and directories to ignore, in addition to hidden ones.
 IGNORED = ("__MACOSX", "__pycache__", "site-packages", "node_modules", "Thumbs.db", "desktop.ini")
-#: Limits of what one student's archives, and an archive of all students, hold: bytes.
+#: The maximum unpacked size of one student's archives, and of an archive for the whole course.
 STUDENT_BYTES, COURSE_BYTES = 256 << 20, 8 << 30
-#: Maximum number of folders and archives inside each other.
-DEEPEST = 8
+#: The maximum nesting depth for directories and archives.
+MAX_DEPTH = 8
 SHOWN = 3
 
 
 @dataclass(frozen=True)
 class Submission:
-    """A student's submission. ``folder`` has worker.py, unless there is a ``reason`` why not.
+    """A student's submission.
 
-    ``digest`` changes with the files.
+    ``folder`` is the directory that contains worker.py, and ``digest`` is a hash of its files. If
+    the submission cannot be graded, ``reason`` explains why.
     """
 
     name: str
@@ -45,10 +46,10 @@ class Submission:
 
 
 def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
-    """Return the submissions in a folder or an archive, by name.
+    """Return the submissions in a directory or archive, sorted by name.
 
-    ``scratch`` is a folder for unpacked files; ``output`` has results, and is no submission. Raises
-    UsageError.
+    Archives are unpacked into ``scratch``. The ``output`` directory is excluded from the search.
+    Raises UsageError.
     """
     given = Path(typed).absolute()
     top = given
@@ -71,7 +72,7 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
             f"{typed} is empty. Specify a directory that contains either {WORKER} or one "
             "submission per student."
         )
-    if _worker(top) or not any(map(_may_hold_one, entries)):
+    if _worker(top) or not any(map(_may_contain_submission, entries)):
         return [_submission(_student(given), [top], scratch, output)]
     return [
         _submission(name, list(paths), scratch, output)
@@ -80,7 +81,7 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
 
 
 def _student(path: Path) -> str:
-    """Return the name of a student's folder or archive; `ada.zip` and `ada` are one student's."""
+    """Derive a student's name from a path. Both `ada.zip` and `ada` belong to "ada"."""
     if path.is_dir():
         return path.name
     suffix = next((end for end in ARCHIVES if path.name.lower().endswith(end)), path.suffix)
@@ -91,8 +92,8 @@ def _submission(name: str, paths: Sequence[Path], scratch: Path, output: Path) -
     name, search = plain(name), _Search(scratch)
     try:
         for path in paths:
-            search.look(path, path.name)
-        # A copy beside the archive from which it was unpacked is the same submission.
+            search.visit(path, path.name)
+        # An archive and its unpacked copy count as one submission.
         found = {digest(folder, output): folder for folder in search.found.values()}
         if len(found) == 1 and not search.unread:
             ((key, folder),) = found.items()
@@ -102,10 +103,10 @@ def _submission(name: str, paths: Sequence[Path], scratch: Path, output: Path) -
     if search.unread:
         reason = " ".join(map(sentence, search.unread))
     elif found:
-        places = _some(list(search.found))
+        places = _abbreviate(list(search.found))
         reason = f"Found {WORKER} in {len(search.found)} directories ({places}). Keep only one."
     elif search.others:
-        reason = f"{WORKER} is missing. The submission contains only {_some(search.others)}."
+        reason = f"{WORKER} is missing. The submission contains only {_abbreviate(search.others)}."
     else:
         reason = "The submission is empty."
     return Submission(name, reason=plain(reason))
@@ -113,7 +114,7 @@ def _submission(name: str, paths: Sequence[Path], scratch: Path, output: Path) -
 
 @dataclass
 class _Search:
-    """A search in one student's files: each folder that has worker.py, and all that hides one."""
+    """Searches one student's files for worker.py, and records anything it could not search."""
 
     scratch: Path
     found: dict[str, Path] = field(default_factory=dict)
@@ -121,18 +122,18 @@ class _Search:
     others: list[str] = field(default_factory=list)
     _bytes: int = 0
 
-    def look(self, path: Path, place: str, depth: int = 0) -> None:
-        """Look into a folder or file; ``place`` is its name for people."""
+    def visit(self, path: Path, place: str, depth: int = 0) -> None:
+        """Search a directory or file recursively. ``place`` is the path to show in messages."""
         name = path.name.lower()
-        if depth > DEEPEST:
-            self.unread.append(f"{place} is nested more than {plural(DEEPEST, 'level')} deep.")
+        if depth > MAX_DEPTH:
+            self.unread.append(f"{place} is nested more than {plural(MAX_DEPTH, 'level')} deep.")
         elif path.is_dir():
             if _worker(path):
                 self.found[place] = path
                 return
             for inner in _visible(path):
-                if not inner.is_symlink():  # it may lead outside, or in a circle
-                    self.look(inner, f"{place}/{inner.name}", depth + 1)
+                if not inner.is_symlink():  # a symlink could point outside or form a loop
+                    self.visit(inner, f"{place}/{inner.name}", depth + 1)
         elif name.endswith(ARCHIVES):
             folder = _make_folder(self.scratch)
             try:
@@ -140,15 +141,15 @@ class _Search:
             except CannotUnpack as error:
                 self.unread.append(f"Cannot unpack {place}: {error}")
             else:
-                self.look(folder, place, depth + 1)
-        elif name.endswith(FOREIGN):
+                self.visit(folder, place, depth + 1)
+        elif name.endswith(UNSUPPORTED):
             self.unread.append(f"Cannot unpack {place}. Use a .zip file or a directory instead.")
         else:
             self.others.append(place)
 
 
 def digest(folder: Path, output: Path) -> str:
-    """Return a hash of a folder's files and their names, without those of ``output``."""
+    """Hash the names and contents of a directory's files, excluding ``output``."""
     total = hashlib.sha256()
     for path in sorted(folder.rglob("*")):
         if "__pycache__" in path.parts or output in (path, *path.parents):
@@ -163,7 +164,10 @@ def digest(folder: Path, output: Path) -> str:
 
 
 def _with_course_names(folder: Path, scratch: Path) -> Path:
-    """Return the folder, or a copy in which `Worker.py` is also found as `worker.py`."""
+    """Fix the case of standard file names, so that `Worker.py` can be imported as `worker`.
+
+    Return a copy of the directory with lowercase symlinks, or the original if none are needed.
+    """
     course = {path.name for path in (DATA / "labs/reference").iterdir()}
     present = {path.name for path in folder.iterdir()}
     links = {name.lower(): name for name in present if name.lower() in course - present}
@@ -175,8 +179,8 @@ def _with_course_names(folder: Path, scratch: Path) -> Path:
     return copy
 
 
-def _may_hold_one(path: Path) -> bool:
-    return path.is_dir() or path.name.lower().endswith((*ARCHIVES, *FOREIGN))
+def _may_contain_submission(path: Path) -> bool:
+    return path.is_dir() or path.name.lower().endswith((*ARCHIVES, *UNSUPPORTED))
 
 
 def _worker(folder: Path) -> bool:
@@ -195,6 +199,6 @@ def _make_folder(scratch: Path) -> Path:
     return Path(tempfile.mkdtemp(dir=scratch))
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviate(names: Sequence[str]) -> str:
     more = f" and {len(names) - SHOWN} more" if len(names) > SHOWN else ""
     return ", ".join(names[:SHOWN]) + more

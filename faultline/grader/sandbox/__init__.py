@@ -1,5 +1,5 @@
-"""Run one submission and inject its faults. Runs in the sandbox that bubblewrap.py creates.
+"""Run one submission and inject faults into it, inside the sandbox created by bubblewrap.py.
 
-The sandbox sees no other part of faultline. bin/ has stand-ins for the programs that solutions
-call, and clients/ has the code that runs in the submission's own Python.
+The rest of faultline is not available here. bin/ contains stand-ins for the programs that
+submissions call, and clients/ contains the code that runs in the submission's own interpreter.
 """

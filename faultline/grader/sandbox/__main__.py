@@ -1,8 +1,8 @@
-"""The program in a submission's host: a task in, an outcome out (grader/sandbox/task.py).
+"""The sandbox's entry point, which reads a `Task` and prints an `Outcome` (see task.py).
 
     python -m faultline.grader.sandbox PYTHON SERVER < task.json
 
-Root here owns the host and nothing beyond it; Redis and the submission are two users.
+It runs as root, but is confined to the sandbox. Redis and the submission run as two separate users.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from faultline.grader.sandbox.redis_service import FOLDER, Entries, RedisService
 from faultline.grader.sandbox.task import MISSED, TIMED_OUT, Outcome, Task
 from faultline.grader.sandbox.writes import Writes
 
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 LOG_SECONDS = 5.0
 REPORT_LENGTH = 400
-#: Seconds without work after which workers of the older layout are ended, as by their own client.
+#: In the older layout, the client has to kill the workers. We do so after this many idle seconds.
 IDLE_SECONDS = 5.0
 
 
@@ -60,7 +60,7 @@ class Sandbox:
         self._redis.start()
         self._redis.serve()
         library_error = library.load(self._redis.client, submission.HOME)
-        self._redis.client.config_resetstat()  # later errors are the submission's
+        self._redis.client.config_resetstat()  # from here on, any errors come from the submission
         began = time.monotonic()
         client = self._client()
         output = Output(client)
@@ -74,8 +74,8 @@ class Sandbox:
             seconds = time.monotonic() - began
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
-            unmet = self._nemesis.unmet  # before the end of its workers could add to it
-            # Kill what the submission left running; the signal reaches only its user's processes.
+            unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
+            # Kill any leftover processes. The signal reaches only the submission's user.
             subprocess.run(["kill", "-9", "-1"], user=self._task.user, check=False)
             faults.result()
         output.wait(LOG_SECONDS)
@@ -83,15 +83,17 @@ class Sandbox:
         report = read_as(self._task.user, submission.REPORT, LOG_SECONDS).text[:REPORT_LENGTH]
         traceback = output.traceback or log.traceback
         found = self._found()
-        silence = found.pop("ended")
+        redis_error = found.pop("ended")
         ended = (explain_missing(traceback) if ended or report else "") or report or ended
-        # With only pending files left, workers may also have ended because they seemed done.
+        # If only pending files remain, the workers may simply have assumed that the job was done.
         is_unfinished = found.get("unread") or not found.get("group", True)
-        if is_unfinished and not left and self._has_met_a_restart(traceback):
+        if is_unfinished and not left and self._was_hit_by_restart(traceback):
             unmet = [*unmet, "No worker survived the Redis restart."]
         errors = self._redis.errors
         return Outcome(
-            ended=f"{silence.rstrip('.')}. {ended}" if silence and ended else silence or ended,
+            ended=f"{redis_error.rstrip('.')}. {ended}"
+            if redis_error and ended
+            else redis_error or ended,
             seconds=round(seconds, 1),
             memory=self._limits.memory,
             **{"counts": _printed(output.text), **found},
@@ -101,7 +103,7 @@ class Sandbox:
                 could_not_fork=output.could_not_fork or log.could_not_fork
             ),
             output=output.text + log.text,
-            at_work=at_work and not silence,
+            at_work=at_work and not redis_error,
             traceback=traceback,
             library_error=library_error if errors.keys() & {"fcall", "function|load"} else "",
             unmet=unmet,
@@ -111,7 +113,7 @@ class Sandbox:
             readers=self._readers if left else 0,
         )
 
-    def _has_met_a_restart(self, traceback: str) -> bool:
+    def _was_hit_by_restart(self, traceback: str) -> bool:
         if self._task.fault != "redis":
             return False
         return MISSED not in self._nemesis.done or "ConnectionError" in traceback
@@ -128,38 +130,38 @@ class Sandbox:
         )
 
     def _follow(self, client: subprocess.Popen[bytes], activity: Activity, until: float) -> str:
-        """Wait until the client ends. Return the reason why it did not finish, or ""."""
+        """Wait for the client to exit. Return why it failed, or "" if it finished normally."""
         while client.poll() is None:
             if time.monotonic() > until:
                 return f"{TIMED_OUT} after {self._task.seconds:g} s."
             own = processes(self._task.user)
             seen = (self._entries, self._changes, self._deliveries)
-            if reason := self._limits.look(own) or activity.look(own, *seen):
+            if reason := self._limits.poll(own) or activity.poll(own, *seen):
                 return reason
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
         return f"client.py exited with code {client.returncode}." if client.returncode else ""
 
     def _inject_faults(self, client: int, activity: Activity) -> None:
-        """Inject faults until the run is over; a Redis that hangs delays nothing but them."""
+        """Inject faults until the run is over. This has its own thread in case Redis hangs."""
         redis, task = self._redis, self._task
         ends_workers = submission.is_older() and not task.keep_client and task.fault != "stream"
-        # On many cores the whole work takes no longer than a few looks.
-        while not self._over.wait(LOOK_SECONDS / (4 if MISSED in self._nemesis.done else 1)):
+        # Poll faster until the first fault, because the job finishes quickly on many cores.
+        while not self._over.wait(POLL_SECONDS / (4 if MISSED in self._nemesis.done else 1)):
             redis.restart_if_dead()
             with suppress(RedisError, psutil.Error):
-                self._nemesis.look(client)
+                self._nemesis.poll(client)
                 self._entries, self._changes = redis.entries(), redis.changes()
                 self._deliveries, self._readers = redis.deliveries(), redis.readers()
                 is_done = ends_workers and activity.idle_seconds > IDLE_SECONDS
-                # Some workers write their counts only at their end.
+                # Some workers do not write their counts until just before they exit.
                 if is_done and any(redis.client.scan_iter(_type="zset", count=1000)):
                     for worker in workers(processes(task.user), client):
                         worker.kill()
 
     def _found(self) -> dict[str, Any]:
-        """Return those fields of the outcome that Redis tells, with a reason if it does not."""
+        """Read the final state from Redis as `Outcome` fields, with any error in "ended"."""
         self._redis.start()
-        if reason := self._redis.silence():
+        if reason := self._redis.wait_for_response():
             return {"ended": reason}
         try:
             entries = vars(self._redis.entries()) | {"deliveries": self._redis.deliveries()}
@@ -174,14 +176,14 @@ class Sandbox:
 
 
 def _as_student(task: Task) -> dict[str, Any]:
-    """Return the arguments of `subprocess` for a program of the submission."""
+    """Return the `subprocess` arguments for running a program as the submission's user."""
     environment = os.environ | {"PYTHONPATH": str(submission.CLIENTS)}  # for sitecustomize.py
     environment.pop("PYTHONPYCACHEPREFIX", None)
     return {"env": environment, "user": task.user, "group": task.user, "extra_groups": []}
 
 
 def _check(task: Task, python: str, server: str) -> None:
-    """End this program unless the submission's user can run its Python and its Redis."""
+    """Exit with an error if the submission's user cannot run Python or Redis."""
     for command in ([python, "-c", "import redis"], [server, "--version"]):
         done = subprocess.run(
             ["nice", *command], **_as_student(task), capture_output=True, text=True, check=False
@@ -191,7 +193,7 @@ def _check(task: Task, python: str, server: str) -> None:
 
 
 def _printed(text: str) -> dict[str, int]:
-    """Parse the words that the client prints at its end, as `word: count`."""
+    """Parse the `word: count` lines that the client prints when it finishes."""
     rows = re.findall(r"(\S*): ([0-9]{1,15})$", text, re.MULTILINE)
     return {word: int(count) for word, count in rows}
 
@@ -204,10 +206,10 @@ def main() -> None:
     )
     os.chown(FOLDER, task.user + 1, task.user + 1)
     if valkey := shutil.which("valkey-cli"):
-        Path("/run/redis-cli").symlink_to(valkey)  # the last folder on PATH
+        Path("/run/redis-cli").symlink_to(valkey)  # /run is the last directory on PATH
     python, server = sys.argv[1:]
     _check(task, python, server)
-    print("{}", flush=True)  # the host exists, whatever the submission does to it
+    print("{}", flush=True)  # signal that the sandbox started, in case the submission breaks it
     try:
         outcome = Sandbox(task, python, server).run()
     except submission.CannotInstall as error:
@@ -216,7 +218,7 @@ def main() -> None:
         reason = f"The grader failed: {error!r}"
         outcome = Outcome(reason, 0.0, output=format_exc(), grader_failed=True)
     print(json.dumps(vars(outcome)), flush=True)
-    os._exit(0)  # threads may still wait for a Redis that hangs
+    os._exit(0)  # threads may still be blocked on a hung Redis
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A submission's processes: their memory, and the signs that they still make progress."""
+"""Monitor the memory usage and progress of a submission's processes."""
 
 from __future__ import annotations
 
@@ -11,23 +11,24 @@ import psutil
 from faultline.grader.sandbox.redis_service import Entries
 from faultline.grader.sandbox.task import TIMED_OUT
 
-#: Folder of the programs that replace those of the machine: whoever runs them is no worker.
+#: The directory of stand-in programs. Processes that run them are not counted as workers.
 PROGRAMS = str(Path(__file__).with_name("bin"))
-#: Seconds without a sign of life after which a run is over: if no worker is left, and if all wait.
-#: The second is longer than workers leave entries to each other.
+#: A run is aborted after GONE_SECONDS of inactivity if no workers are left, or after QUIET_SECONDS
+#: if they are all waiting. QUIET_SECONDS must be longer than the workers' leases.
 GONE_SECONDS, QUIET_SECONDS = 10.0, 90.0
-#: Workers go in circles if in so many seconds without a new or acknowledged entry, Redis hands one
-#: out so many times: thrice to each worker.
-CIRCLE_SECONDS, CIRCLE_DELIVERIES = 10.0, 24
-#: Part of the time limit, and minimum seconds, in which a submission at work shows progress.
+#: The workers are livelocked if no entry is added or acknowledged for this many seconds, while one
+#: entry is redelivered this many times (three times per worker).
+LIVELOCK_SECONDS, LIVELOCK_DELIVERIES = 10.0, 24
+#: A submission is still working if it made progress within this fraction of the timeout, or within
+#: this many seconds, whichever is longer.
 RECENT, RECENT_SECONDS = 0.25, 2.0
-#: Seconds of CPU time that show that a worker counts, and its maximum number of waits for each of
-#: them: whoever asks Redis for work again and again waits for each answer.
+#: A worker is considered to be counting if it uses this much CPU time with fewer than this many
+#: voluntary context switches per CPU second. A worker that is only polling Redis blocks more often.
 COUNTING_SECONDS, COUNTING_WAITS = 0.2, 200
 
 
 def processes(user: int) -> list[psutil.Process]:
-    """Return the processes of a user that have not ended."""
+    """Return a user's processes, excluding zombies."""
     found = []
     for process in psutil.process_iter():
         with suppress(psutil.Error):
@@ -37,7 +38,7 @@ def processes(user: int) -> list[psutil.Process]:
 
 
 def memory(of: list[psutil.Process]) -> int:
-    """Return the memory of processes, bytes; each has its part of what they share."""
+    """Return the total memory usage of the processes in bytes, counting shared pages only once."""
     total = 0
     for process in of:
         with suppress(psutil.Error):
@@ -46,7 +47,7 @@ def memory(of: list[psutil.Process]) -> int:
 
 
 def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
-    """Return the processes that may count: neither the client nor a replaced program."""
+    """Return the worker processes, filtering out the client and the stand-in programs."""
     found = []
     for process in of:
         with suppress(psutil.Error):
@@ -56,9 +57,9 @@ def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
 
 
 class Activity:
-    """Tells whether a submission makes progress, and whether it ever will.
+    """Detects whether a submission is making progress or is stuck.
 
-    ``only_waits`` says that the client itself counts nothing.
+    Set ``only_waits`` if the client process does no counting itself.
     """
 
     def __init__(self, client: int, seconds: float, *, only_waits: bool) -> None:
@@ -67,25 +68,25 @@ class Activity:
         self._recent = max(RECENT * seconds, RECENT_SECONDS)
         self._had_workers = False
         self._entries, self._changes = Entries(0, 0, False, 0), 0
-        #: Seconds of CPU time and number of waits of each process, when it last made progress.
+        #: Each process's CPU seconds and voluntary context switches when progress was last seen.
         self._used: dict[int, tuple[float, int]] = {}
         self._progress = self._sign = self._moved = time.monotonic()
         self._deliveries = 0
 
-    def look(
+    def poll(
         self, of: list[psutil.Process], entries: Entries, changes: int, deliveries: int = 0
     ) -> str:
-        """Return the reason why the submission will never end, or "" if it may.
+        """Return why the submission is stuck, or "" if it may still finish.
 
-        ``changes`` is Redis' number of changes since its last checkpoint; ``deliveries``, how often
-        it has handed out a pending entry, at most.
+        ``changes`` is the number of changes in Redis since the last checkpoint. ``deliveries`` is
+        the highest delivery count of any pending entry.
         """
         now = time.monotonic()
         at_work = workers(of, self._client if self._only_waits else 0)
-        with suppress(psutil.Error):  # one that has ended is still its child
+        with suppress(psutil.Error):  # children() also lists workers that are now zombies
             self._had_workers |= bool(at_work or psutil.Process(self._client).children())
         used = _used(at_work)
-        # A checkpoint between two looks hides changes, but not that entries were acknowledged.
+        # A checkpoint between two polls resets the change counter, so check the entries too.
         has_fewer = entries.group and entries.left < self._entries.left
         if has_fewer or changes not in (0, self._changes) or self._has_counted(used):
             self._progress = self._sign = now
@@ -95,8 +96,11 @@ class Activity:
         if (entries.pending, entries.unread) != (self._entries.pending, self._entries.unread):
             self._moved, self._deliveries = now, deliveries
         self._entries, self._changes = entries, changes
-        if now > self._moved + CIRCLE_SECONDS and deliveries > self._deliveries + CIRCLE_DELIVERIES:
-            return f"The workers made no progress for {CIRCLE_SECONDS:g} s."
+        if (
+            now > self._moved + LIVELOCK_SECONDS
+            and deliveries > self._deliveries + LIVELOCK_DELIVERIES
+        ):
+            return f"The workers made no progress for {LIVELOCK_SECONDS:g} s."
         if self.idle_seconds > QUIET_SECONDS:
             return f"{TIMED_OUT} {QUIET_SECONDS:g} s after the last file was processed."
         if (
@@ -121,14 +125,14 @@ class Activity:
 
     @property
     def idle_seconds(self) -> float:
-        """The time for which no entry has been left, and nobody has counted or written."""
+        """How long the workers have been inactive with no entries left to process."""
         if self._entries.left or not self._entries.group:
             return 0.0
         return time.monotonic() - max(self._progress, self._moved)
 
     @property
     def at_work(self) -> bool:
-        """True if Redis' data changed, or a worker counted, in the last part of the time."""
+        """Whether the submission has recently counted words or written to Redis."""
         return time.monotonic() < self._progress + self._recent
 
 
@@ -142,7 +146,7 @@ def _used(of: list[psutil.Process]) -> dict[int, tuple[float, int]]:
 
 
 def _is_stopped(of: list[psutil.Process]) -> bool:
-    """Tell if a signal has stopped one of them, which will go on."""
+    """Return whether any of the processes is suspended by a signal."""
     for process in of:
         with suppress(psutil.Error):
             if process.status() == psutil.STATUS_STOPPED:

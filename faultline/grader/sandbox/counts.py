@@ -1,25 +1,25 @@
-"""Find the counts of a submission in its Redis, whatever it has stored there."""
+"""Read a submission's counts from Redis, without trusting the data to be well formed."""
 
 from __future__ import annotations
 
 from itertools import islice
 from typing import Any
 
-#: Largest integer up to which a score can be every integer.
-MOST = 1 << 53
-#: Number of words that are read at a time.
+#: Scores are doubles, which can represent every integer up to this value.
+MAX_EXACT_SCORE = 1 << 53
+#: How many words to read per request.
 BATCH = 10_000
 
 
 class TooLarge(Exception):
-    """The counts are not read, because they take too much memory."""
+    """Raised when the counts would use too much memory to read."""
 
 
 def read_counts(redis: Any, name: str, most: int) -> tuple[dict[str, int], str]:
-    """Return the counts in the sorted set ``name``, or in the only one that there is; {} if none.
+    """Read the counts from the sorted set ``name``, or from the only sorted set in Redis.
 
-    The second value names a count that is no integer, "" if all are. Raises RedisError, and
-    TooLarge if the set takes more than ``most`` bytes.
+    Return the counts ({} if none were found) and an error message that is empty unless a count is
+    not an integer. Raises RedisError, or TooLarge if the set uses more than ``most`` bytes.
     """
     key = name.encode(errors="surrogateescape")
     if redis.type(key) != b"zset":
@@ -33,7 +33,7 @@ def read_counts(redis: Any, name: str, most: int) -> tuple[dict[str, int], str]:
     for first in range(0, redis.zcard(key), BATCH):
         for member, score in redis.zrange(key, first, first + BATCH - 1, withscores=True):
             word = member.decode(errors="surrogateescape")
-            counts[word] = int(min(max(score, -MOST), MOST))
+            counts[word] = int(min(max(score, -MAX_EXACT_SCORE), MAX_EXACT_SCORE))
             if not score.is_integer():
                 mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
     return counts, mistake

@@ -1,4 +1,4 @@
-"""Load a submission's Redis functions, in whatever encoding its editor has saved them."""
+"""Load a submission's Redis functions, regardless of the file's encoding."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ _MARKS = {
 
 
 def load(redis: Any, folder: Path) -> str:
-    """Load mylib.lua, or the only Lua file. Return the reason if Redis refuses it, else "".
+    """Load mylib.lua (or the only Lua file) into Redis. Return the error, or "" on success.
 
-    Redis receives the same bytes as from the course's `redis-cli -x FUNCTION LOAD`. If it refuses
-    them and they are no UTF-8, the file is written again as UTF-8.
+    The file is first sent unchanged, as with the course's `redis-cli -x FUNCTION LOAD`. If Redis
+    rejects it and it is not plain UTF-8, it is converted in place and sent again.
     """
     files = list(folder.glob("*.lua"))
     path = folder / NAME
@@ -37,7 +37,7 @@ def load(redis: Any, folder: Path) -> str:
         path.write_bytes(text)
         if not (error := _load(redis, text)):
             return ""
-    # Scripts for EVAL need no name of a library.
+    # A file without a library header is probably a script for EVAL.
     if path.name != NAME and not text.startswith(b"#!"):
         return ""
     return f"{path.name}: {re.sub(r'@?user_function: ?', 'line ', error)}"
@@ -54,7 +54,7 @@ def _load(redis: Any, source: bytes) -> str:
 
 
 def decoded(source: bytes) -> bytes:
-    """Return a text as UTF-8 without a byte order mark."""
+    """Convert source code to UTF-8 without a byte order mark."""
     for mark, encoding in _MARKS.items():
         if source.startswith(mark):
             return source.decode(encoding, errors="replace").encode()

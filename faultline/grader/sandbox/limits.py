@@ -1,4 +1,4 @@
-"""The limits of a submission's host, and which of them it has reached."""
+"""Enforce the sandbox's resource limits and record which ones a submission hits."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from faultline.grader.sandbox.redis_service import FOLDER
 from faultline.grader.sandbox.submission import HOME
 from faultline.grader.sandbox.task import Task
 
-FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - the host's own
+FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
 
 
 class Limits:
-    """``memory`` is the peak so far of a submission's processes and its Redis, bytes."""
+    """Tracks resource usage. ``memory`` is the peak for the submission plus Redis, in bytes."""
 
     def __init__(self, task: Task) -> None:
         self._task = task
@@ -26,13 +26,13 @@ class Limits:
         self.memory = 0
 
     def command(self) -> list[str]:
-        """Return the beginning of a command that runs a program within the limits."""
+        """Return a command prefix that applies the limits to a program."""
         task = self._task
         limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
         return ["nice", "prlimit", "--core=0", *(f"--{name}={n}" for name, n in limits.items())]
 
-    def look(self, of_submission: list[psutil.Process]) -> str:
-        """Return the reason why the submission must end, or ""."""
+    def poll(self, of_submission: list[psutil.Process]) -> str:
+        """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
         task = self._task
         self.memory = max(self.memory, memory(of_submission + processes(task.user + 1)))
         if _threads(task.user) >= task.processes:
@@ -45,7 +45,11 @@ class Limits:
         return ""
 
     def refused(self, *, could_not_fork: bool) -> list[str]:
-        """Return what the limits prevented. Processes may come and go between two looks."""
+        """List the actions that the sandbox blocked.
+
+        Polling can miss a brief spike in processes, so the caller also reports failed forks with
+        ``could_not_fork``.
+        """
         refused = self._reached | _escape_attempts()
         if could_not_fork:
             refused.add(self._too_many)
@@ -53,7 +57,7 @@ class Limits:
 
 
 def _threads(user: int) -> int:
-    """Return what the kernel counts against a user's limit: threads, also of zombies."""
+    """Count a user's threads, including zombies, as the kernel does for the process limit."""
     total = 0
     for process in psutil.process_iter():
         with suppress(psutil.Error):

@@ -1,10 +1,10 @@
-"""Inject faults while a submission runs, besides those that its client asks its workers for.
+"""Inject faults into a running submission, in addition to those that its workers simulate.
 
-They hit at moments that depend on the submission's progress and not on the clock, so that each run
-meets them.
+Faults are triggered by the submission's progress rather than by the clock, so they hit fast and
+slow submissions alike.
 
-Some faults ask for more than right counts: a straggler's file must be taken over, and Redis needs
-the submission's own checkpoints.
+Some tests require more than correct counts. Another worker must take over a straggler's file, and
+the submission must save its own Redis checkpoints.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from faultline.grader.sandbox.redis_service import Entries, RedisService
 from faultline.grader.sandbox.task import MISSED
 from faultline.grader.sandbox.writes import HOLD_SECONDS, POLL_SECONDS, Stopped, Writes, by_port
 
-#: Number of unread files at which the last worker is killed: others soon find nothing to read.
+#: The final kill happens when this many files are unread, just before the workers run out of work.
 LAST = 24
-#: Seconds that others have to take over a stopped worker's file, once all files are read.
+#: How long the workers have to take over a straggler's file once all files have been read.
 STOPPED_SECONDS = 30.0
-#: Seconds for which the work is held until the submission makes a checkpoint.
+#: How long to pause the job while waiting for the submission to save a checkpoint.
 CHECKPOINT_SECONDS = 8.0
 NO_TAKEOVER = "The straggler's file was not taken over"
 
 
 class Nemesis:
-    """Injects one kind of fault, after parts of the files that depend on the seed.
+    """Injects one kind of fault at random points in the job, determined by the seed.
 
-    ``unmet`` is that of `Outcome`.
+    See `Outcome` for the meaning of ``unmet``.
     """
 
     def __init__(self, fault: str, redis: RedisService, writes: Writes, seed: int) -> None:
@@ -42,7 +42,7 @@ class Nemesis:
         )
         self._redis, self._writes = redis, writes
         rng = random.Random(seed)  # noqa: S311
-        # Parts of the files that are still unread when a fault hits.
+        # The fraction of files that should still be unread when each fault is injected.
         parts = {"slow": 1, "crash": 1, "redis": 2}.get(fault, 0)
         self._parts = sorted((rng.uniform(0.4, 1) for _ in range(parts)), reverse=True)
         self._parts += [0.0] if fault == "crash" else []
@@ -52,14 +52,14 @@ class Nemesis:
         self._stopped: psutil.Process | None = None
         self._unread_at = 0.0
         self._had_pending = False
-        #: Checkpoints so far of each start of Redis, but for those from before the work.
+        #: For each Redis run ID, the number of saves to ignore because they preceded the job.
         self._saves: dict[str, int] = {}
         self._has_saved, self._waited = False, 0.0
         self._unmet: list[str] = []
 
     @property
     def done(self) -> list[str]:
-        """Its faults, with the times; MISSED if there was no moment for any."""
+        """The injected faults with their times, or [MISSED] if none could be injected."""
         return self._done or ([MISSED] if self._break else [])
 
     @property
@@ -71,14 +71,14 @@ class Nemesis:
             f"{CHECKPOINT_SECONDS:g} s to wait for one."
         ]
 
-    def look(self, client: int) -> None:
-        """Inject a fault if there is a moment for it; to be called often.
+    def poll(self, client: int) -> None:
+        """Inject the next fault if it is due. Call this frequently.
 
-        ``client`` is the parent process of the workers. Raises RedisError.
+        ``client`` is the PID of the workers' parent process. Raises RedisError.
         """
         if not self._break:
             return
-        # In this order: a checkpoint after the last file is none during the work.
+        # Read the saves first, so that a checkpoint taken after the last file does not count.
         saves = self._redis.saves() if self._break == self._kill_redis else None
         entries = self._redis.entries()
         self._files = max(self._files, entries.left)
@@ -87,13 +87,13 @@ class Nemesis:
             self._follow_straggler(self._stopped, client, entries)
         if saves and self._is_under_way(entries):
             self._note_saves(*saves)
-        if not self._parts or not self._comes(max(self._parts[0] * self._files, LAST)):
+        if not self._parts or not self._is_due(max(self._parts[0] * self._files, LAST)):
             return
         if self._break(client):
             self._parts.pop(0)
 
-    def _comes(self, unread: float) -> bool:
-        """Wait until so few files are unread, if that is near."""
+    def _is_due(self, unread: float) -> bool:
+        """Return whether the backlog is down to ``unread`` files. Wait briefly if it almost is."""
         until = time.monotonic() + HOLD_SECONDS
         while time.monotonic() < until:
             entries = self._redis.entries()
@@ -105,7 +105,7 @@ class Nemesis:
         return False
 
     def _is_under_way(self, entries: Entries) -> bool:
-        """Tell if some files are read and some are left. With NOACK, none is ever pending."""
+        """Return whether the job is in progress, even if NOACK keeps entries from being pending."""
         return bool(entries.pending) or 0 < entries.unread < self._files
 
     def _note(self, text: str) -> None:
@@ -118,8 +118,11 @@ class Nemesis:
         return bool(found)
 
     def _kill_redis(self, client: int) -> bool:
-        """Kill Redis. If the submission makes checkpoints, one of them may come at any moment:
-        then Redis comes back as it was in the middle of a commit."""
+        """Kill Redis in the middle of a worker's commit.
+
+        A submission's checkpoints can happen at any time, so if it saves any, Redis is restored
+        from a checkpoint taken mid-commit.
+        """
         with self._redis.lock:  # the client restarts Redis, too
             self._await_checkpoint()
             if found := self._writes.stop_in_commit(client, later=bool(self._done)):
@@ -139,7 +142,7 @@ class Nemesis:
         self._has_saved |= saves > self._saves.setdefault(start, 0 if self._saves else saves)
 
     def _await_checkpoint(self) -> None:
-        """Hold the work until the submission makes a checkpoint: a short job would need none."""
+        """Pause the job until the submission saves a checkpoint, or it might finish without one."""
         with self._writes.hold():
             while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
                 began = time.monotonic()
@@ -148,16 +151,16 @@ class Nemesis:
                 self._waited += time.monotonic() - began
 
     def _lose_work(self, stopped: Stopped) -> None:
-        """Make a checkpoint, and wait until it lacks a file that was done, for a limited time.
+        """Save a checkpoint, then wait briefly for another file to finish so that work is lost.
 
-        It also lacks the stopped worker's next write: after the restart that would complete the
-        commit.
+        The paused worker also sends its next write now. If it did so after the restart, that write
+        would complete its commit.
         """
         saved, left = -1.0, 0
         until = time.monotonic() + 2 * HOLD_SECONDS
         while time.monotonic() < until:
-            if self._redis.checkpoint() != saved:  # the client makes checkpoints, too
-                with suppress(ResponseError):  # it is making one
+            if self._redis.checkpoint() != saved:  # the client also saves checkpoints
+                with suppress(ResponseError):  # a save is already in progress
                     self._redis.client.save()
                     saved, left = self._redis.checkpoint(), self._redis.entries().left
                     self._writes.step(stopped)
@@ -166,10 +169,10 @@ class Nemesis:
             time.sleep(POLL_SECONDS)
 
     def _stop(self, client: int) -> bool:
-        """Stop a worker that has just got an entry, until others have done all."""
+        """Create a straggler by pausing a worker just as it receives an entry."""
         workers = by_port(client)
         until = time.monotonic() + 2 * HOLD_SECONDS
-        while time.monotonic() < until:  # in each turn, a worker comes to its next write
+        while time.monotonic() < until:  # each iteration lets the workers reach their next write
             with self._writes.hold():
                 held: dict[str, str] = {}
                 while not held and time.monotonic() < until:
@@ -178,7 +181,7 @@ class Nemesis:
                         port: name for port, name in self._writes.held().items() if port in workers
                     }
                 asking = [port for port, name in held.items() if name == "xreadgroup"]
-                # If fewer entries are unread, Redis may have none for this worker.
+                # With more readers than unread entries, this worker might not receive one.
                 if asking and self._redis.entries().unread >= len(asking):
                     self._stopped, self._unread_at = workers[asking[0]], time.monotonic()
                     self._stopped.suspend()
@@ -187,7 +190,7 @@ class Nemesis:
         return False
 
     def _follow_straggler(self, straggler: psutil.Process, client: int, entries: Entries) -> None:
-        """Resume the stopped worker once others have done its file, or never will."""
+        """Resume the straggler once the other workers have taken over its file or failed to."""
         now = time.monotonic()
         if entries.unread:
             self._unread_at = now
@@ -195,7 +198,7 @@ class Nemesis:
         has_others = any(other.status() != psutil.STATUS_ZOMBIE for other in others)
         if entries.left and has_others and now < self._unread_at + STOPPED_SECONDS:
             return
-        # Its entry has been idle for longer than any other could be.
+        # Only the straggler's entry can have been idle for this long.
         idle_ms = 1000 * (now - self._unread_at) - 1
         if not self._had_pending:
             self._unmet = [f"{NO_TAKEOVER}. No entry was ever pending, which happens with NOACK."]

@@ -1,4 +1,4 @@
-"""The output of a submission, however long: its beginning, its end, and its first traceback."""
+"""Capture the start, the end and the first traceback of a submission's output."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ import threading
 from io import BufferedReader
 from typing import cast
 
-#: Bytes that are kept of the beginning, and as many of the end; those of a traceback.
+#: How many bytes to keep from each end of the output, and from the traceback.
 KEPT_BYTES, TRACEBACK_BYTES = 2000, 16_000
 HEADER = "Traceback (most recent call last):"
-#: The header of an exception that ended something, not of one in writing the log.
+#: Match the start of a traceback, unless it only reports a logging error.
 _HEADER = HEADER.encode()
 _BEGINNING = re.compile(rb"(?<!--- Logging error ---\n)" + re.escape(_HEADER))
-#: Beginning of the paths of a submission's files.
+#: The prefix of the submission's file paths in a traceback.
 _HOME = '"/home/student/'
-#: Files that the course gives to students, who need not write them.
+#: The modules in the course's starter code.
 STARTER_FILES = ("base", "checkpoint", "config", "constants", "mrds", "myrds")
-#: The ends of tracebacks if the kernel refuses a process or thread.
+#: Matches the end of a traceback caused by failing to start a process or thread.
 _NO_FORK = re.compile(rb"fork.*(\n    .*)*\nBlockingIOError|can't start new thread")
 _CHAINED = ("During handling of the above", "The above exception was")
 
 
 class Output:
-    """Reads what a process prints, in the background, so that it need not wait."""
+    """Reads a process's output in the background, so that it never blocks on a full pipe."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._pipe = cast("BufferedReader", process.stdout)
@@ -45,12 +45,12 @@ class Output:
             self._tail = recent[-KEPT_BYTES:]
 
     def wait(self, seconds: float) -> None:
-        """Wait for the end of the pipe, at most so many seconds."""
+        """Wait up to ``seconds`` for the pipe to close."""
         self._thread.join(seconds)
 
     @property
     def text(self) -> str:
-        """The beginning and the end, without control characters."""
+        """The start and end of the output, with control characters replaced."""
         middle = self._size - 2 * KEPT_BYTES
         if middle > 0:
             kept = self._head + f"\n[{middle:,} bytes omitted]\n".encode() + self._tail
@@ -61,7 +61,7 @@ class Output:
 
     @property
     def traceback(self) -> str:
-        """The first traceback, "" if there is none."""
+        """The first traceback, or "" if there is none."""
         return first_traceback(self._traceback.decode(errors="replace"))
 
     @property
@@ -71,10 +71,10 @@ class Output:
 
 
 def first_traceback(text: str) -> str:
-    """Return the traceback at the beginning of ``text``, with the exceptions that led to it.
+    """Extract the traceback at the start of ``text``, including any chained exceptions.
 
-    It leaves out lines in libraries. Several processes may have printed theirs at the same time,
-    line by line.
+    Library frames are omitted. If tracebacks from several processes are interleaved, duplicate
+    lines are removed.
     """
     lines: list[str] = []
     ended = in_library = False
@@ -99,7 +99,7 @@ def first_traceback(text: str) -> str:
 
 
 def explain_missing(traceback: str) -> str:
-    """Return who imports which missing module, and what to do; "" if none is missing."""
+    """Explain the ModuleNotFoundError in a traceback, or return "" if there is none."""
     if not (
         missing := re.search(r"^ModuleNotFoundError: No module named '(.+?)'", traceback, re.M)
     ):
@@ -113,7 +113,7 @@ def explain_missing(traceback: str) -> str:
 
 
 def read_as(user: int, path: str, seconds: float) -> Output:
-    """Read a file as a user, since its path may lead anywhere, for at most so many seconds."""
+    """Read a file as ``user`` and with a timeout, because it could be a symlink to anything."""
     with subprocess.Popen(
         ["timeout", str(seconds), "cat", path],
         user=user,

@@ -1,6 +1,6 @@
-"""The host's Redis: a service that restarts by itself.
+"""Run the sandbox's Redis as a service that restarts automatically.
 
-The replacements of `docker` and `systemctl` in bin/ control it.
+Submissions control it through the `docker` and `systemctl` stand-ins in bin/.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from redis.retry import Retry
 
 FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
-#: The stream's name in the course.
+#: The stream name that the course uses.
 STREAM = "files"
-#: Verbs of `docker` and `systemctl` that start, stop and restart Redis.
+#: The `docker` and `systemctl` subcommands that start, stop and restart Redis.
 STARTS, STOPS, RESTARTS = ("start", "run"), ("stop", "kill"), ("restart",)
-#: Seconds for Redis to begin, and to end or to answer; `docker stop` waits as long.
-START_SECONDS, PATIENCE_SECONDS = 60.0, 10.0
-#: Maximum numbers of unread entries that are counted, and of pending ones that are looked at.
-MOST_UNREAD, MOST_PENDING = 100_000, 1000
-#: Commands without which no file is counted, by their names in INFO.
+#: The timeouts for Redis to start, and to stop or respond. The latter matches `docker stop`.
+START_SECONDS, TIMEOUT_SECONDS = 60.0, 10.0
+#: The maximum number of unread entries to count, and of pending entries to inspect.
+MAX_UNREAD, MAX_PENDING = 100_000, 1000
+#: The commands that a word count depends on, as they are named in INFO.
 NEEDED = (
     "function|load",
     "fcall",
@@ -41,13 +41,13 @@ NEEDED = (
     "xack",
     "zincrby",
 )
-#: Redis saves when it is stopped, as in the course, but makes no checkpoints by itself.
+#: Save on shutdown, as in the course, but never take periodic checkpoints.
 SAVE = ("--save", "1000000 1")
 
 
 @dataclass(frozen=True)
 class Entries:
-    """The state of the stream's entries, as in `Outcome` (grader/sandbox/task.py)."""
+    """A summary of the stream's entries. The fields are described in `Outcome` (task.py)."""
 
     pending: int
     unread: int
@@ -60,9 +60,10 @@ class Entries:
 
 
 class RedisService:
-    """Runs the program ``server`` as ``user``. SIGTERM makes it save first.
+    """Runs the Redis executable ``server`` as ``user``. Redis saves its data on SIGTERM.
 
-    ``errors`` has the most calls of each needed command that one Redis answered with an error.
+    ``errors`` maps commands in NEEDED to their number of failed calls. Restarts reset these
+    counters, so the highest value seen is kept.
     """
 
     def __init__(self, server: str, user: int) -> None:
@@ -73,17 +74,17 @@ class RedisService:
         self._process: subprocess.Popen[bytes] | None = None
         self.lock = threading.RLock()
         self._claims = 0
-        # redis-py would ask a Redis that hangs ten times more.
+        # By default, redis-py would retry a hung server ten times.
         retry = Retry(NoBackoff(), 1, (ConnectionError,))
-        self.client: Any = Redis(protocol=2, socket_timeout=PATIENCE_SECONDS, retry=retry)
+        self.client: Any = Redis(protocol=2, socket_timeout=TIMEOUT_SECONDS, retry=retry)
 
     def checkpoint(self) -> float:
-        """Return the time of the last checkpoint, seconds since the epoch; 0.0 if there is none."""
+        """Return the Unix time of the last checkpoint, or 0.0 if there is none."""
         dump = FOLDER / "dump.rdb"
         return dump.stat().st_mtime if dump.exists() else 0.0
 
     def start(self) -> None:
-        """Start Redis unless it runs, and wait until it answers or hangs."""
+        """Start Redis if it is not running, and wait up to START_SECONDS for it to respond."""
         with self.lock:
             self._should_run = True
             if self._runs():
@@ -96,13 +97,13 @@ class RedisService:
                 cwd=FOLDER,
                 stdout=subprocess.DEVNULL,
             )
-            self.silence(START_SECONDS)
+            self.wait_for_response(START_SECONDS)
 
     def _runs(self) -> bool:
         return self._process is not None and self._process.poll() is None
 
-    def silence(self, seconds: float = PATIENCE_SECONDS) -> str:
-        """Wait until Redis answers. Return the reason if it does not, else ""."""
+    def wait_for_response(self, seconds: float = TIMEOUT_SECONDS) -> str:
+        """Wait for Redis to respond. Return an error message, or "" on success."""
         until = time.monotonic() + seconds
         while True:
             try:
@@ -115,7 +116,7 @@ class RedisService:
             time.sleep(0.02)
 
     def _endless_function(self) -> str:
-        """Return the function that Redis is running, as a reason; "" if there is none."""
+        """Describe the Lua code that is blocking Redis, or return "" if there is none."""
         try:
             running = self.client.function_stats()[1]
         except RedisError as error:
@@ -130,7 +131,7 @@ class RedisService:
             if self._process:
                 self._process.send_signal(number)
                 try:
-                    self._process.wait(PATIENCE_SECONDS)
+                    self._process.wait(TIMEOUT_SECONDS)
                 except subprocess.TimeoutExpired:
                     self._process.kill()
                     self._process.wait()
@@ -141,17 +142,17 @@ class RedisService:
             self.start()
 
     def restart_if_dead(self) -> None:
-        """Start Redis again if it has ended without `stop`."""
+        """Restart Redis if it has exited unexpectedly."""
         with self.lock:
             if self._should_run:
                 self.start()
 
     def entries(self) -> Entries:
-        """Return the state of the entries. Raises RedisError."""
+        """Return a summary of the stream's entries. Raises RedisError."""
         stats = self.client.info("commandstats")
         names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
         claims = sum(stats[name]["calls"] for name in names if name in stats)
-        claims = self._claims = max(self._claims, claims)  # a restarted Redis begins at 0
+        claims = self._claims = max(self._claims, claims)  # a restart resets the counters
         for name in NEEDED:
             if failed := stats.get(f"cmdstat_{name}", {}).get("failed_calls"):
                 self.errors[name] = max(self.errors.get(name, 0), failed)
@@ -162,27 +163,27 @@ class RedisService:
         if not groups:
             return Entries(0, self.client.xlen(STREAM), False, claims)
         last = groups[0]["last-delivered-id"].decode()
-        unread = len(self.client.xrange(STREAM, min=f"({last}", count=MOST_UNREAD))
+        unread = len(self.client.xrange(STREAM, min=f"({last}", count=MAX_UNREAD))
         return Entries(groups[0]["pending"], unread, True, claims)
 
     def pending(self) -> list[dict[str, Any]]:
         """Return the first group's pending entries, as XPENDING does. Raises RedisError."""
         with suppress(ResponseError, IndexError):
             group = self.client.xinfo_groups(STREAM)[0]["name"]
-            return list(self.client.xpending_range(STREAM, group, "-", "+", MOST_PENDING))
+            return list(self.client.xpending_range(STREAM, group, "-", "+", MAX_PENDING))
         return []
 
     def deliveries(self) -> int:
-        """Return how often a pending entry was handed out, at most. Raises RedisError."""
+        """Return the highest delivery count of any pending entry. Raises RedisError."""
         return max((entry["times_delivered"] for entry in self.pending()), default=0)
 
     def readers(self) -> int:
-        """Return the number of connections that wait for a new entry. Raises RedisError."""
+        """Return the number of connections blocked in XREADGROUP. Raises RedisError."""
         rows = self.client.client_list()
         return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
 
     def saves(self) -> tuple[str, int]:
-        """Return the ID of this start of Redis and its number of saves. Raises RedisError."""
+        """Return the server's run ID and the number of saves since startup. Raises RedisError."""
         info = self.client.info()
         return info["run_id"], info["rdb_saves"]
 
@@ -191,7 +192,7 @@ class RedisService:
         return int(self.client.info("persistence")["rdb_changes_since_last_save"])
 
     def serve(self) -> None:
-        """Serve the replacements of `docker` and `systemctl`, in the background."""
+        """Handle requests from the `docker` and `systemctl` stand-ins in a background thread."""
         service = self
 
         class Handler(socketserver.StreamRequestHandler):

@@ -1,6 +1,6 @@
-"""Install a submission in its host: a copy with the run's settings.
+"""Copy a submission into the sandbox and configure it for a run.
 
-A submission has the course's current layout, with config.json, or the older one, with constants.py.
+Submissions use either the course's current layout (config.json) or its older one (constants.py).
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from typing import Any
 from faultline.grader.sandbox.redis_service import STREAM
 from faultline.grader.sandbox.task import WORKERS, Task
 
-GIVEN, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data", "/doubled"))
+SOURCE, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data", "/doubled"))
 CLIENTS = Path(__file__).parent / "clients"
-#: The log, by the course's name, and the file in which our client says what has ended it.
-LOG, REPORT = "/tmp/wc.log", "/tmp/client-report"  # noqa: S108 - the host's own
+#: The log file that the course uses, and the file where our client reports a fatal error.
+LOG, REPORT = "/tmp/wc.log", "/tmp/client-report"  # noqa: S108 - inside the sandbox
 NAMES = {"IN": STREAM, "FNAME": "fname", "COUNT": "count"}
-#: Larger files are linked, not copied into memory: they are data, not programs; bytes.
+#: Files larger than this many bytes are assumed to be data, and are symlinked instead of copied.
 LARGE = 1 << 20
 
 
 class CannotInstall(Exception):
-    """The submission cannot be copied; the message says why."""
+    """Raised when a submission cannot be copied into the sandbox."""
 
 
 def settings(task: Task) -> dict[str, Any]:
-    """Return the run's settings by their names in the course, current and older ones."""
+    """Return the settings for a run, using the names from both course layouts."""
     normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
     data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
     return {
@@ -52,7 +52,7 @@ def settings(task: Task) -> dict[str, Any]:
 
 
 def client(task: Task) -> list[str]:
-    """Return Python's arguments that run the client: ours, or the submission's own."""
+    """Return the interpreter arguments for running either our client or the submission's."""
     if task.keep_client:
         return ["client.py"]
     own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM, "REPORT": REPORT}
@@ -64,7 +64,7 @@ def _files(task: Task) -> list[Path]:
 
 
 def _link(files: list[Path], folder: Path) -> None:
-    """Make links with the files' names, each to the next file with the same suffix."""
+    """Create symlinks to the files, rotating the names among files with the same extension."""
     for suffix in {path.suffix for path in files}:
         same = [path for path in files if path.suffix == suffix]
         for name, target in zip(same, same[1:] + same[:1], strict=True):
@@ -74,7 +74,7 @@ def _link(files: list[Path], folder: Path) -> None:
 
 
 def install(task: Task) -> str:
-    """Copy the submission to its user's home. Return the name of the sorted set for its counts.
+    """Install the submission in the student's home directory, and return its Redis key for counts.
 
     Raises CannotInstall.
     """
@@ -84,7 +84,7 @@ def install(task: Task) -> str:
         _link(_files(task), DOUBLED / copy)
     if is_older():
         names = {**NAMES, **_constants()}
-        # In its own type, since other code may compare it.
+        # Keep the original type (bytes or str), because the submission may compare against it.
         values["IN"] = STREAM.encode() if isinstance(names["IN"], bytes) else STREAM
         with (HOME / "constants.py").open("a") as file:
             file.writelines(f"\n{name} = {value!a}" for name, value in values.items())
@@ -92,7 +92,7 @@ def install(task: Task) -> str:
     else:
         submitted = {}
         with suppress(OSError, ValueError):
-            # From bytes, JSON is read with a byte order mark, too.
+            # json.loads() accepts a byte order mark only when it is given bytes.
             submitted = dict(json.loads((HOME / "config.json").read_bytes()))
         names = {**NAMES, **submitted, "IN": STREAM}
         _replace("config.json", json.dumps({**names, **values}, indent=2))
@@ -103,12 +103,12 @@ def install(task: Task) -> str:
 
 
 def _copy() -> None:
-    """Copy the submission, and give files that a course names in small letters such a name, too."""
+    """Copy the submission, and add a lowercase symlink for each mixed-case file name."""
     try:
-        shutil.copytree(GIVEN, HOME, symlinks=True, copy_function=_copy_file, dirs_exist_ok=True)
+        shutil.copytree(SOURCE, HOME, symlinks=True, copy_function=_copy_file, dirs_exist_ok=True)
     except shutil.Error as error:
         path, _, reason = error.args[0][0]
-        name = Path(path).relative_to(GIVEN)
+        name = Path(path).relative_to(SOURCE)
         raise CannotInstall(f"Cannot copy {name} from the submission: {reason}") from None
     for path in [*HOME.glob("*.*")]:
         if not os.path.lexists(other := path.with_name(path.name.lower())):
@@ -123,7 +123,7 @@ def _copy_file(source: str, target: str) -> None:
 
 
 def _constants() -> dict[str, Any]:
-    """Return the literal values in constants.py, by their names."""
+    """Return the literal assignments in constants.py as a dict, without running the file."""
     values: dict[str, Any] = {}
     with suppress(OSError, SyntaxError, ValueError):
         for node in ast.parse((HOME / "constants.py").read_bytes()).body:

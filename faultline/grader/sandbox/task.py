@@ -1,4 +1,4 @@
-"""The messages between grader and host: a task in, an outcome out; each as JSON."""
+"""The JSON messages exchanged with the sandbox, which receives a task and returns an outcome."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
 TIMED_OUT = "The run timed out"
-#: Faults that a submission meets unless others are asked for, and those of each lab.
+#: The faults that are tested by default, and for each lab.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 LABS = {
     1: ("one-worker", "none"),
@@ -28,7 +28,7 @@ LABS = {
     3: ("stream",),
     4: ("redis",),
 }
-#: Numbers of workers under a fault that are normal, crash and sleep; elsewhere 8 normal ones.
+#: The number of (normal, crashing, slow) workers for each fault. The default is 8 normal workers.
 WORKERS = {
     "crash": (6, 2, 0),
     "slow": (6, 0, 2),
@@ -39,13 +39,15 @@ WORKERS = {
 
 @dataclass(frozen=True)
 class Task:
-    """One run of a submission.
+    """The parameters for one run of a submission.
 
-    ``data`` is the pattern of the files, as the host sees them; ``seconds`` the time limit;
-    ``user`` the submission's user ID, of which the next one is Redis'; ``memory`` the limit for all
-    its processes and its Redis together, bytes; ``disk`` the limit for each of its folders, bytes.
-    ``keep_client`` runs the submission's own client.py. With ``doubled``, it gets each file twice,
-    under the name of another one.
+    - ``data``: a glob for the input files inside the sandbox.
+    - ``seconds``: the timeout.
+    - ``user``: the submission's user ID. Redis runs as ``user + 1``.
+    - ``memory``: the combined memory limit for the submission and Redis, in bytes.
+    - ``disk``: the size limit for each writable directory, in bytes.
+    - ``keep_client``: whether to run the submission's own client.py.
+    - ``doubled``: whether to provide each input file twice, under another file's name.
     """
 
     fault: str
@@ -62,28 +64,29 @@ class Task:
 
 @dataclass(frozen=True)
 class Outcome:
-    """The result of a run.
+    """Everything that the sandbox observed during a run.
 
-    ``ended`` is the reason why the client did not finish, or "". ``memory`` is the peak of all its
-    processes and its Redis together, bytes. ``counts`` has all words if ``complete``, else the
-    printed ones.
-
-    Of the stream's entries, ``pending`` are read but not acknowledged, and ``unread`` were never
-    read. ``group`` says if there is a consumer group; ``claims`` is the number of XAUTOCLAIM and
-    XCLAIM calls; ``deliveries``, how often Redis handed out a pending entry, at most; ``workers``,
-    the number of processes left at the end. ``broken`` lists the faults with their times;
-    ``unmet``, what a fault asks for and the submission did not do; ``refused``, what the limits
-    prevented; ``output`` is the end of the output.
-
-    ``errors`` has the number of calls of each command that Redis answered with an error.
-    ``single_write`` is a command by which a worker was seen to change counts outside a function or
-    transaction. ``client_failed`` says that a call of the grader's client ended the run.
-    ``readers`` is the number of workers that waited in XREADGROUP at the end.
-
-    ``at_work`` says that workers still made progress when the time was over. ``traceback`` is the
-    first one that was printed, or else logged; ``library_error``, the reason why Redis refused
-    mylib.lua, with the line. ``grader_failed`` says that the grader could not see the result, for
-    the reason in ``ended``: this tells nothing about the submission.
+    - ``ended``: why the client did not finish, or "" if it did.
+    - ``memory``: the combined peak memory of the submission and Redis, in bytes.
+    - ``counts``: all counts if ``complete`` is true, otherwise only those that were printed.
+    - ``pending``: the number of stream entries that were read but not acknowledged.
+    - ``unread``: the number of stream entries that were never read.
+    - ``group``: whether the stream has a consumer group.
+    - ``claims``: the number of XAUTOCLAIM and XCLAIM calls.
+    - ``workers``: the number of workers still running at the end.
+    - ``broken``: the injected faults, with their times.
+    - ``refused``: the actions that the sandbox blocked.
+    - ``output``: the start and end of the output.
+    - ``at_work``: whether the workers were still making progress when the run timed out.
+    - ``traceback``: the first traceback in the output or, failing that, in the log.
+    - ``library_error``: why Redis rejected mylib.lua, including the line number.
+    - ``grader_failed``: whether a grader error, described in ``ended``, made the run inconclusive.
+    - ``deliveries``: the highest delivery count of any pending entry.
+    - ``unmet``: the test's additional requirements that the submission did not meet.
+    - ``errors``: the number of failed calls to each Redis command.
+    - ``single_write``: a command that changed counts outside a function or transaction.
+    - ``client_failed``: whether the run ended because a call from the grader's client failed.
+    - ``readers``: the number of workers blocked in XREADGROUP at the end.
     """
 
     ended: str

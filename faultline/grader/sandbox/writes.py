@@ -1,7 +1,7 @@
-"""Hold Redis' writes, to stop a worker in the middle of a commit.
+"""Pause writes in Redis to catch a worker in the middle of a commit.
 
-Redis holds all writes until a worker wants to commit; the worker is stopped, and Redis runs that
-one command. If a commit takes more than one command, it is now half done.
+Redis blocks all writes until a worker tries to commit. We then suspend that worker and let Redis
+run the blocked command. A commit that needs more than one command is left half done.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from redis.exceptions import RedisError
 
 from faultline.grader.sandbox.redis_service import RedisService
 
-#: Commands by which a worker gets an entry, and commands that may write although Redis does not
-#: have them in its category "write".
+#: The commands that fetch a stream entry, and the commands that can write even though they are not
+#: in the "write" ACL category.
 GET_ENTRY = {"xreadgroup", "xautoclaim", "xclaim"}
 SCRIPTS = {"exec", "eval", "evalsha", "fcall"}
-#: Maximum time to hold writes, or to wait for a moment that is near, seconds; time between looks.
+#: The longest time to pause writes or wait for a fault to become due, and the polling interval.
 HOLD_SECONDS, POLL_SECONDS = 1.0, 0.005
-#: Number of times to hold writes until a worker begins a commit meanwhile.
+#: How many times to pause writes while trying to catch the start of a commit.
 TRIES = 5
-#: Time after which Redis goes on by itself, ms.
-MOST_MS = 10_000
+#: Redis resumes writes automatically after this many milliseconds.
+MAX_PAUSE_MS = 10_000
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,7 @@ class Stopped:
 
 
 class Writes:
-    """``single_write`` is that of `Outcome`."""
+    """Steps workers through their Redis writes. See `Outcome` for ``single_write``."""
 
     def __init__(self, redis: RedisService) -> None:
         self._redis = redis
@@ -46,9 +46,9 @@ class Writes:
 
     @contextmanager
     def hold(self) -> Iterator[dict[str, str]]:
-        """Let Redis hold all writes. Yield the last command of each connection, by its port."""
+        """Pause all writes, and yield each unblocked connection's last command, keyed by port."""
         steps = self._redis.client.pipeline(transaction=False)
-        steps.client_pause(MOST_MS, all=False)
+        steps.client_pause(MAX_PAUSE_MS, all=False)
         steps.client_list()
         try:
             yield {_port(row): row["cmd"] for row in steps.execute()[1] if "b" not in row["flags"]}
@@ -57,23 +57,23 @@ class Writes:
                 self._redis.client.client_unpause()
 
     def held(self) -> dict[str, str]:
-        """Return the commands that Redis holds, by their connections' ports."""
+        """Return the blocked commands, keyed by client port."""
         rows = self._redis.client.client_list()
         return {_port(row): row["cmd"] for row in rows if "b" in row["flags"]}
 
     def stop_in_commit(self, client: int, *, later: bool) -> Stopped | None:
-        """Stop a worker after a command of its commit. Return None if nobody commits.
+        """Suspend a worker after the first command of a commit. Return None if none is committing.
 
-        That is the first command; with ``later``, the one after it, which gets the next
-        entry if a commit is one step.
+        If ``later`` is true, let the worker send one more command. After an atomic commit, that
+        command fetches the next entry.
         """
         writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
         for tries_left in reversed(range(TRIES)):
             with self.hold() as before:
                 workers = by_port(client)
                 until = time.monotonic() + HOLD_SECONDS
-                # The others may be in a commit already, and after its last command a kill does no
-                # harm.
+                # Prefer workers that have not started committing. Any other worker might be on the
+                # last command of its commit, where a kill would be harmless.
                 counting = {port for port in workers if before.get(port) not in writes}
                 while True:
                     held = {port: name for port, name in self.held().items() if port in workers}
@@ -88,7 +88,7 @@ class Writes:
                     port = port or commits[0]
                     stopped = Stopped(workers[port], port, held[port].upper())
                     stopped.worker.suspend()
-                    self._look_at_command(port)
+                    self._record_command(port)
                     break
             time.sleep(POLL_SECONDS)
         return self.step(stopped) if later else stopped
@@ -102,11 +102,11 @@ class Writes:
             while port not in (held := self.held()) and time.monotonic() < until:
                 time.sleep(POLL_SECONDS)
             worker.suspend()
-            self._look_at_command(port)
+            self._record_command(port)
         return Stopped(worker, port, held.get(port, stopped.command).upper())
 
-    def _look_at_command(self, port: str) -> None:
-        """Note the command of a connection if it changes counts, outside a transaction."""
+    def _record_command(self, port: str) -> None:
+        """Record a connection's command if it changes counts outside a transaction."""
         for row in self._redis.client.client_list():
             if _port(row) == port and row["cmd"] in ("zincrby", "zadd") and "x" not in row["flags"]:
                 self.single_write = row["cmd"].upper()
@@ -118,7 +118,7 @@ def _port(row: dict[str, str]) -> str:
 
 
 def by_port(client: int) -> dict[str, psutil.Process]:
-    """Return the child processes of the client, by the local ports that they use."""
+    """Return the client's child processes, keyed by the local ports of their TCP connections."""
     workers = {worker.pid: worker for worker in psutil.Process(client).children(recursive=True)}
     return {
         str(used.laddr.port): workers[used.pid]

@@ -1,9 +1,10 @@
-"""The grader's client. It calls a submission as the course's clients do, in either layout.
+"""The grader's client, which calls a submission the same way as the course's own clients.
 
     python client.py SETTINGS
 
-SETTINGS is JSON, from sandbox/submission.py. If a call ends this program, the file that "REPORT"
-names says which one.
+It supports both the current and the older layout. SETTINGS is a JSON object built by
+sandbox/submission.py. If a call into the submission fails, the error is written to the file
+SETTINGS["REPORT"].
 """
 
 import glob
@@ -23,21 +24,21 @@ from redis.exceptions import ConnectionError
 SETTINGS = json.loads(sys.argv[1])
 FAULT, OLDER = SETTINGS["FAULT"], SETTINGS["OLDER"]
 CLIENT = os.getpid()
-#: Number of batches in which a stream's files come.
+#: The number of batches in which files are added to a stream.
 BATCHES = 3
-#: Seconds before each batch and each restart, and for the first worker to read a file.
+#: The delay before each batch or restart, and how long to wait for the first file to be read.
 PAUSE_SECONDS = 2
-#: Seconds for Redis to come back.
-PATIENCE_SECONDS = 20
+#: How long to wait for Redis to restart.
+TIMEOUT_SECONDS = 20
 
 
 @contextmanager
 def step(failure):
-    """End the client after an exception, without waiting for workers, and report ``failure``."""
+    """If the block raises, report ``failure`` and exit without waiting for the workers."""
     try:
         yield
     except BaseException as error:
-        if os.getpid() != CLIENT:  # a forked worker ends through here, too
+        if os.getpid() != CLIENT:  # forked workers also pass through here when they exit
             raise
         traceback.print_exc()
         text = traceback.format_exception_only(type(error), error)[-1].strip()
@@ -46,9 +47,13 @@ def step(failure):
         os._exit(1)
 
 
-def ask(rds, name, *arguments):
-    """Call a method, and again if Redis is away: the course's client never meets a killed one."""
-    until = time.monotonic() + PATIENCE_SECONDS
+def call(rds, name, *arguments):
+    """Call a MyRedis method, retrying while Redis is down.
+
+    The course's client never calls a server that was killed, so submissions are not expected to
+    handle this.
+    """
+    until = time.monotonic() + TIMEOUT_SECONDS
     with step(f"The client's call to MyRedis.{name}() failed"):
         while True:
             try:
@@ -81,13 +86,13 @@ def start_workers(kind, rds):
 
 
 def stream(kind, rds, files):
-    """Add the files while the workers run, and end these when all files are counted."""
+    """Add files while the workers are running, and kill the workers once everything is counted."""
     workers = start_workers(kind, rds)
     for batch in range(BATCHES):
         time.sleep(PAUSE_SECONDS)
         for path in files[batch::BATCHES]:
-            ask(rds, "add_file", path)
-    while has_unread(rds) or ask(rds, "is_pending"):
+            call(rds, "add_file", path)
+    while has_unread(rds) or call(rds, "is_pending"):
         time.sleep(0.1)
     with step("The client's call to WcWorker.kill() failed"):
         for worker in workers:
@@ -96,7 +101,7 @@ def stream(kind, rds, files):
 
 
 def has_unread(rds):
-    """Return True if no worker has read the last file yet: nothing may be pending then."""
+    """Return whether the stream has unread files, which is possible even if none are pending."""
     with step("The client could not read the stream through MyRedis.rds"):
         groups = rds.rds.xinfo_groups(SETTINGS["IN"])
         last = rds.rds.xinfo_stream(SETTINGS["IN"])["last-generated-id"]
@@ -104,33 +109,33 @@ def has_unread(rds):
 
 
 def batch(kind, rds, files):
-    """Add all files, and wait until the workers have ended."""
+    """Add all files, start the workers and wait for them to exit."""
     for path in files:
-        ask(rds, "add_file", path)
+        call(rds, "add_file", path)
     start_workers(kind, rds)
-    # The first labs of older years have no is_pending.
+    # In older versions of the course, the early labs have no is_pending().
     follows = not OLDER or (FAULT == "redis" and hasattr(rds, "is_pending"))
     until = time.monotonic() + PAUSE_SECONDS
-    while follows and not ask(rds, "is_pending") and time.monotonic() < until:
+    while follows and not call(rds, "is_pending") and time.monotonic() < until:
         time.sleep(0.01)
     if not OLDER or FAULT == "redis":
         start_checkpoints(rds)
-    while follows and ask(rds, "is_pending"):
+    while follows and call(rds, "is_pending"):
         time.sleep(PAUSE_SECONDS if FAULT == "redis" else 0.5)
         if FAULT == "redis":
             restart(rds)
-    with suppress(ChildProcessError):  # until no child is left
+    with suppress(ChildProcessError):  # raised when no children are left
         while True:
             os.wait()
 
 
 def start_checkpoints(rds):
-    """Let the submission make its checkpoints. In older years the client had the thread."""
+    """Start the submission's checkpoints. In the older layout, the client runs the thread."""
     interval = SETTINGS["CHECKPOINT_INTERVAL"]
 
     def repeat():
         while True:
-            with suppress(Exception):  # Redis is away, or still saves
+            with suppress(Exception):  # Redis is down or still saving
                 rds.checkpoint()
             time.sleep(interval)
 
@@ -143,11 +148,11 @@ def start_checkpoints(rds):
 
 
 def restart(rds):
-    """Let the submission restart Redis. In older years it also takes ports, for Raft only."""
+    """Call the submission's restart(), passing -1 for the Raft ports in the older layout."""
     if hasattr(rds, "restart"):
         taken = inspect.signature(rds.restart).parameters
         ports = [-1 for name in taken if name in ("down_port", "instance_port")]
-        ask(rds, "restart", SETTINGS["REDIS_DOWNTIME"], *ports)
+        call(rds, "restart", SETTINGS["REDIS_DOWNTIME"], *ports)
 
 
 def main():
@@ -160,7 +165,7 @@ def main():
         rds = storage()
     files = sorted(filter(os.path.isfile, glob.glob(SETTINGS["DATA_PATH"], recursive=True)))
     (stream if FAULT == "stream" else batch)(kind, rds, files)
-    top = ask(rds, "top", 3)
+    top = call(rds, "top", 3)
     with step("MyRedis.top() must return (bytes, count) pairs"):
         lines = [f"{word.decode()}: {int(count)}" for word, count in top]
     print(*lines, sep="\n")

@@ -1,6 +1,7 @@
-"""Python imports this before any program of a submission, to behave as on the course's machines.
+"""Patches that make a submission behave as it would on the course's machines.
 
-It runs with the submission's Python and redis-py, which may be older than faultline's.
+Python imports this module automatically at startup. It runs with the submission's Python and
+redis-py, which may be older than faultline's.
 """
 
 import multiprocessing.context
@@ -10,13 +11,13 @@ import traceback
 
 import redis
 
-# From 3.14 on Python starts processes by a server, which must pickle their arguments.
-# set_start_method would take the choice from the submission, which may make it only once.
+# Python 3.14 defaults to "forkserver", which requires picklable arguments. Avoid
+# set_start_method(), because it can be called only once and the submission may need it.
 multiprocessing.context._default_context._default_context = multiprocessing.get_context("fork")
 
 
 def print_exception(kind, error, frames):
-    """Write a traceback at once: those of workers that fail together would mix."""
+    """Print a traceback in one write, so that output from several workers is not interleaved."""
     sys.stderr.write("".join(traceback.format_exception(kind, error, frames)))
 
 
@@ -26,7 +27,7 @@ def print_thread_exception(raised):
 
 
 def print_exc(limit=None, file=None, chain=True):
-    """multiprocessing calls this."""
+    """A single-write replacement for traceback.print_exc(), which multiprocessing calls."""
     (file or sys.stderr).write(traceback.format_exc(limit, chain))
 
 
@@ -37,16 +38,17 @@ _send, _init = redis.Connection.send_command, redis.Redis.__init__
 
 
 def send_command(self, *words, **options):
-    """Name the user in `AUTH password`: in that form a Redis without a password takes any."""
+    """Add the default user to `AUTH password`, so that a passwordless Redis accepts it."""
     if len(words) == 2 and words[0] == "AUTH":
         words = ("AUTH", "default", words[1])
     return _send(self, *words, **options)
 
 
 def init(self, *arguments, **options):
-    """Serve copies of the reference that were written for a later redis-py.
+    """Let copies of the reference solution that target a newer redis-py run on version 4.
 
-    They name protocol 2, the only one of redis-py 4, and expect retries of a refused connection.
+    They pass protocol=2, which redis-py 4 does not accept, and expect refused connections to be
+    retried.
     """
     if options.get("protocol") == 2:
         del options["protocol"]

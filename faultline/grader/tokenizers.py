@@ -1,7 +1,7 @@
-"""Recognize counts of texts that were split in another way than the labs do: at single spaces.
+"""Recognize submissions that tokenize text differently from the labs, which split on spaces.
 
-Each way turns the words between single spaces into others. So the expected counts suffice, and no
-text is split again.
+Each variant is a transformation of the space-separated words. It can therefore be applied to the
+expected counts, without reading the input again.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from itertools import islice, product
 
 from provision.reporting.formats import format_list
 
-Way = Callable[[str], Iterable[str]]
+Variant = Callable[[str], Iterable[str]]
 _WITHOUT_PUNCTUATION = str.maketrans("", "", string.punctuation)
 
 
@@ -22,8 +22,8 @@ def _same(word: str) -> Iterable[str]:
     return [word]
 
 
-#: Of each group a program has one way. Those of the first are applied first.
-WAYS: tuple[dict[str, Way], ...] = (
+#: A submission uses one variant from each group. The groups are applied in order.
+VARIANTS: tuple[dict[str, Variant], ...] = (
     {
         "": _same,
         "skips tweets that have no text": lambda word: [] if word == "nan" else [word],
@@ -40,18 +40,18 @@ WAYS: tuple[dict[str, Way], ...] = (
         "splits on non-alphanumeric characters": lambda word: re.findall(r"\w+", word),
     },
 )
-#: Number of words that rule out most ways.
+#: The size of the word sample used to rule out most variants quickly.
 SAMPLE = 500
 
 
-def find_way(expected: Mapping[str, int], found: Mapping[str, int]) -> str:
-    """Return the ways that turn the expected counts into those found, "" if there are none."""
+def describe_tokenizer(expected: Mapping[str, int], found: Mapping[str, int]) -> str:
+    """Describe the tokenization that turns ``expected`` into ``found``, or return "" if unknown."""
     sample = dict(islice(((w, n) for w, n in expected.items() if not w.isalnum()), SAMPLE))
-    for names in product(*WAYS):
-        ways = [group[name] for group, name in zip(WAYS, names, strict=True)]
-        if not _changed(sample, ways).keys() - {""} <= found.keys():
+    for names in product(*VARIANTS):
+        variants = [group[name] for group, name in zip(VARIANTS, names, strict=True)]
+        if not _changed(sample, variants).keys() - {""} <= found.keys():
             continue
-        changed = _changed(expected, ways)
+        changed = _changed(expected, variants)
         empty = changed.pop("", 0) - found.get("", 0)
         if empty >= 0 and changed == {word: number for word, number in found.items() if word}:
             left_out = "strips leading or trailing spaces" if "" in found else "skips empty words"
@@ -59,12 +59,12 @@ def find_way(expected: Mapping[str, int], found: Mapping[str, int]) -> str:
     return ""
 
 
-def _changed(counts: Mapping[str, int], ways: Iterable[Way]) -> dict[str, int]:
-    for way in ways:
-        if way is not _same:
+def _changed(counts: Mapping[str, int], variants: Iterable[Variant]) -> dict[str, int]:
+    for variant in variants:
+        if variant is not _same:
             changed: Counter[str] = Counter()
             for word, number in counts.items():
-                for part in way(word):
+                for part in variant(word):
                     changed[part] += number
             counts = changed
     return dict(counts)

@@ -1,4 +1,4 @@
-"""The surroundings of submissions: their Python, its packages, and their Redis."""
+"""Set up the Python interpreter, packages and Redis server that submissions run with."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ from provision.build.cache import cache
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Listener
 
-#: The course's packages. Its pandas has no build for Python 3.12 and later; the last pandas 2 reads
-#: files as it does, which pandas 3 does not.
+#: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
+#: the last 2.x release there. pandas 3 parses the files differently.
 COURSE = ("redis==4.6.0", "pandas==2.0.3", "numpy<2")
 COURSE_FROM_3_12 = ("redis==4.6.0", "pandas==2.3.3")
-#: Before this version pandas cannot be imported beside numpy 2, but does not tell pip.
+#: Older versions of pandas are incompatible with numpy 2, but do not declare this to pip.
 PANDAS_FOR_NUMPY_2 = (2, 2, 2)
 OLDEST_REDIS = (7,)
 PIP_SECONDS = 600
@@ -43,8 +43,8 @@ print(json.dumps(found))
 
 
 @dataclass(frozen=True)
-class Surroundings:
-    """The paths of two programs, the ``paths`` that hosts must see for them, and their versions."""
+class Environment:
+    """The Python and Redis executables, their versions, and the ``paths`` to mount for them."""
 
     python: str
     server: str
@@ -54,26 +54,27 @@ class Surroundings:
 
 def prepare(
     python: str = "", requirements: str = "", listener: Listener | None = None
-) -> Surroundings:
-    """Return the surroundings, and install their packages once. Raises UsageError.
+) -> Environment:
+    """Return the environment for submissions, installing its packages on first use.
 
-    A named ``python`` that has redis-py keeps its packages, unless ``requirements`` names a file.
+    If ``python`` is given and already has redis-py, it is used as is, unless ``requirements`` is
+    also given. Raises UsageError.
     """
     server, release = _server()
     found = _probe(python or sys.executable)
     if requirements or not (python and found["redis"]):
-        found = _probe(_environment(found, requirements, listener or Listener()))
+        found = _probe(_virtualenv(found, requirements, listener or Listener()))
     if not found["redis"]:
         raise UsageError(f"Submissions need the redis package. Add it to {requirements}.")
     pandas = f"pandas {found['pandas']}" if found["pandas"] else "no pandas"
     versions = f"Python {found['python']}, {pandas}, redis-py {found['redis']} and {release}"
     prefix = Path(server).parents[1]
     needed = str(prefix) if (prefix / "conda-meta").is_dir() else server
-    return Surroundings(found["program"], server, (*found["folders"], needed), versions)
+    return Environment(found["program"], server, (*found["folders"], needed), versions)
 
 
 def _server() -> tuple[str, str]:
-    """Return the path and the release of the first Redis or Valkey that has functions."""
+    """Return the path and version of the first Redis or Valkey on PATH that supports functions."""
     folders = [*os.get_exec_path(), f"{sys.base_prefix}/bin"]
     too_old = ""
     for path in (Path(f, f"{name}-server") for f in folders for name in ("redis", "valkey")):
@@ -82,7 +83,7 @@ def _server() -> tuple[str, str]:
             if match := re.match(r"(Redis )?.*v=([\d.]+)", said):
                 release = f"{'Redis' if match[1] else 'Valkey'} {match[2]}"
                 if _numbers(match[2]) >= OLDEST_REDIS:
-                    # Debian's is a link to a program that acts by the name it is called with.
+                    # On Debian, this is a symlink to a binary whose behavior depends on argv[0].
                     real = path.resolve()
                     is_beside = real.parent == path.parent.resolve()
                     return str(real.with_name(path.name) if is_beside else real), release
@@ -103,8 +104,11 @@ def _probe(python: str) -> dict[str, Any]:
     return found
 
 
-def _environment(base: dict[str, Any], requirements: str, listener: Listener) -> str:
-    """Return the Python of a virtual environment with these packages, or with the course's."""
+def _virtualenv(base: dict[str, Any], requirements: str, listener: Listener) -> str:
+    """Create or reuse a virtual environment, and return the path to its Python.
+
+    It contains the packages in ``requirements``, or the course's packages by default.
+    """
     python = os.path.realpath(base["program"])
     if requirements:
         try:
@@ -133,16 +137,16 @@ def _environment(base: dict[str, Any], requirements: str, listener: Listener) ->
                 )
             try:
                 Path(aside, "made").rename(folder)
-            except OSError:  # another command may have made it meanwhile
+            except OSError:  # another command may have created it in the meantime
                 if not folder.is_dir():
                     raise
     return str(folder / "bin/python")
 
 
 def _install(python: str, folder: Path, wanted: list[str]) -> str:
-    """Make a virtual environment with packages. Return the reason if that fails, else ""."""
+    """Create a virtual environment and install packages. Return the error, or "" on success."""
     own = str(folder / "bin/python")
-    # Our pip may not run on another Python, and Debian's Python may bring none.
+    # Debian's Python may not include pip, so use ours if the interpreter is the same.
     is_ours = python == os.path.realpath(sys.executable)
     pip = [sys.executable, "-m", "pip", "--python", own] if is_ours else [own, "-m", "pip"]
     pip += ["install", "--quiet", "--disable-pip-version-check"]
@@ -153,14 +157,14 @@ def _install(python: str, folder: Path, wanted: list[str]) -> str:
         done = _run([*pip, *wanted])
     if not done.returncode and () < _numbers(_probe(own)["pandas"]) < PANDAS_FOR_NUMPY_2:
         done = _run([*pip, "numpy<2"])
-    said = (done.stderr or done.stdout).strip()  # venv prints its reason as ordinary output
+    said = (done.stderr or done.stdout).strip()  # venv prints its errors to stdout
     errors = [line for line in said.splitlines() if line.startswith("ERROR")]
     reason = errors[-1] if errors else " ".join(said.split())
     return (reason[:400] or f"exit code {done.returncode}") if done.returncode else ""
 
 
 def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
-    """Run a program without this one's Python settings; all users may read what it writes."""
+    """Run a program without our PYTHON* variables, making the files it creates world-readable."""
     try:
         return subprocess.run(
             command,

@@ -1,4 +1,4 @@
-"""An experiment of a user's own, from a Python file."""
+"""Load a custom experiment from a Python file."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from provision.user_files.text_file import read_text
 
 
 def load(path: str) -> Experiment:
-    """Return the experiment that a Python file declares. Raises CommandError."""
+    """Run a Python file and return the experiment it defines. Raises CommandError."""
     if not Path(path).is_file():
         raise UsageError(f"The file {path} does not exist.")
     names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
@@ -33,7 +33,7 @@ def load(path: str) -> Experiment:
 
 @contextmanager
 def errors_of(path: str) -> Iterator[None]:
-    """Turn an exception in a user's file into a CommandError that names the line."""
+    """Convert exceptions from the user's file into a CommandError with the line number."""
     try:
         yield
     except CommandError:

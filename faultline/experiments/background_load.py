@@ -1,12 +1,14 @@
-"""Measure the processor time that others take while an experiment runs.
+"""Measure how much CPU time other programs use while an experiment runs.
 
-Our own are this process and all that it starts. Daemons leave their parent, session, user and
-control group, so a mark finds them: a limit that every process inherits, that every user may read,
-and that Linux does not enforce. The time of a process that has ended is in its parent's account.
+The experiment consists of this process and everything it starts. Daemons change their parent,
+session, user and cgroup, so we identify them by a marker instead. The marker is a resource limit
+that is inherited, readable by all users, and not enforced by Linux. When a process exits, its CPU
+time is charged to its parent.
 
-Others' time is that of all other processes, and what a hypervisor steals. A container hides
-processes, and their accounts do not name the core. So in a container, and on some of the cores,
-others' time is what remains after idle time and our own.
+Background load is the CPU time of all other processes plus hypervisor steal time. This cannot be
+measured directly in a container, which hides processes, or on a subset of the cores, because
+process times are not broken down by core. In those cases we estimate it by subtracting idle time
+and our own time from the total.
 """
 
 from __future__ import annotations
@@ -24,17 +26,20 @@ from typing import NamedTuple
 
 from cgroups.processes import TICK_NS, Process, all_pids, parse_stat
 
-#: The limit on file locks, for which Python has no name.
+#: The limit on file locks. The `resource` module has no constant for it.
 RLIMIT_LOCKS = 10
-#: Shorter times are lost in the rounding of Linux' accounts, seconds.
-LEAST_SECONDS = 0.1
+#: The kernel's CPU accounting is too coarse to measure anything shorter than this.
+MIN_SECONDS = 0.1
 
 Processes = Mapping[int, Process]
 
 
 class _Reading(NamedTuple):
-    """``at``: monotonic seconds. ``idle`` and ``stolen``: ticks of the ``cores`` that we may use.
-    ``sees_all``: the ``processes`` are all that use these cores, and they use no others."""
+    """A snapshot of CPU usage, taken at the monotonic time ``at``.
+
+    ``idle`` and ``stolen`` are in ticks, summed over the cores available to us. ``sees_all`` is
+    true if we can see every process and use every core on the machine.
+    """
 
     at: float
     cores: int
@@ -47,8 +52,11 @@ class _Reading(NamedTuple):
 
 @cache
 def mark_this_process() -> tuple[int, Path]:
-    """Return the mark, and a path to /proc that still shows the whole machine after this process
-    has entered a user's own namespaces. Call it before that, and before you start any daemon."""
+    """Mark this process and its future children, and return the marker and a path to /proc.
+
+    The path still shows the whole machine after this process enters a user namespace. Call this
+    function before entering one, and before starting any daemons.
+    """
     _, most = resource.getrlimit(RLIMIT_LOCKS)
     mark = 2**30 + secrets.randbelow(2**30) if most == resource.RLIM_INFINITY else most // 2
     resource.setrlimit(RLIMIT_LOCKS, (mark, most))
@@ -56,7 +64,7 @@ def mark_this_process() -> tuple[int, Path]:
 
 
 class Meter:
-    """Sums up what others take of the processors that this process may use."""
+    """Measures background load on the cores available to this process."""
 
     def __init__(self) -> None:
         mark_this_process()
@@ -65,16 +73,20 @@ class Meter:
 
     @property
     def share(self) -> float:
-        """Others' share of the processors' time in the last `measuring`, from 0 to 1."""
-        return round(self._taken / self._available, 3) if self._taken >= LEAST_SECONDS else 0.0
+        """The fraction of CPU time that other programs used during the last measurement."""
+        return round(self._taken / self._available, 3) if self._taken >= MIN_SECONDS else 0.0
 
     def measuring(self) -> AbstractContextManager[None]:
-        """Measure anew meanwhile."""
+        """Reset the meter and measure for the duration of a `with` block."""
         self._taken = self._available = 0.0
         return self._switched(on=True)
 
     def paused(self) -> AbstractContextManager[None]:
-        """Leave out work that no figure depends on: it would hide a burst, or be blamed for one."""
+        """Exclude untimed work, such as setup, from the measurement.
+
+        Including it could average out a burst of load, or report a burst that did not affect the
+        result.
+        """
         return self._switched(on=False)
 
     @contextmanager
@@ -91,18 +103,18 @@ class Meter:
             self._since = _read(), time.monotonic()
         elif self._since and not on:
             (before, began), self._since = self._since, None
-            if time.monotonic() - began >= LEAST_SECONDS:
+            if time.monotonic() - began >= MIN_SECONDS:
                 after = _read()
                 self._taken += _taken(before, after)
                 self._available += (after.at - before.at) * after.cores
 
 
 def _taken(before: _Reading, after: _Reading) -> float:
-    """Return the processor time that others took between two readings, seconds."""
+    """Return the CPU seconds that other programs used between two readings."""
     tick = TICK_NS / 1e9
     used = _used(before.processes, after.processes)
     ours = _ours(after.processes, after.marked)
-    # Our orphans leave their time to the process that adopts them, mostly init.
+    # The CPU time of our orphans is charged to the process that adopts them, usually init.
     itself = int((mark_this_process()[1] / "self").readlink().name)
     adopters = {1, *(after.processes[pid].parent for pid in ours - {itself})} - ours
     own = sum(sum(used[pid]) for pid in ours)
@@ -117,8 +129,8 @@ def _taken(before: _Reading, after: _Reading) -> float:
     elif after.idle:
         idle = after.idle - before.idle
         orphans = sum(used[pid][1] for pid in adopters & used.keys())
-        # Linux samples a core's state at each tick, and a limited worker runs until a tick stops
-        # it. So work that alternates with idle time seems up to half as long again as it is.
+        # Linux samples each core once per tick, and a throttled worker runs until a tick stops it.
+        # Work that alternates with idle time can therefore be overstated by up to 50%.
         taken = max(stolen, left - idle - orphans - min(own, idle) / 2)
     else:  # some sandboxes show 0 for all times
         taken = 0
@@ -129,19 +141,19 @@ def _read() -> _Reading:
     mark, proc = mark_this_process()
     processes, marked = {}, set()
     for pid in all_pids(str(proc)):
-        with suppress(OSError):  # it has ended, or is hidden
+        with suppress(OSError):  # the process has exited or is hidden
             if re.search(rb"file locks +%d " % mark, (proc / f"{pid}/limits").read_bytes()):
                 marked.add(pid)
             processes[pid] = parse_stat(pid, (proc / f"{pid}/stat").read_bytes())
     rows = map(str.split, (proc / "stat").read_text().splitlines()[1:])
     times = {int(name[3:]): list(map(int, row)) for name, *row in rows if name.startswith("cpu")}
     allowed = os.sched_getaffinity(0)
-    # A container may show only its own cores, under other numbers.
+    # A container may list only its own cores, and may renumber them.
     cores = [times[n] for n in allowed] if allowed < times.keys() else list(times.values())
     return _Reading(
         at=time.monotonic(),
         cores=len(cores),
-        idle=sum(core[3] + core[4] for core in cores),  # with or without waiting for a disk
+        idle=sum(core[3] + core[4] for core in cores),  # idle and iowait
         stolen=sum(core[7] for core in cores),
         processes=processes,
         marked=marked,
@@ -150,24 +162,28 @@ def _read() -> _Reading:
 
 
 def _ours(processes: Processes, marked: set[int]) -> set[int]:
-    """Return the marked processes and their descendants, from which `runuser` takes the mark.
-    Kernel threads count as ours too, because they write our files and carry our packets."""
+    """Return the PIDs that belong to the experiment.
+
+    Descendants of marked processes are included because `runuser` clears the marker. Kernel threads
+    are included because they do our disk and network I/O.
+    """
     roots = marked | {pid for pid, one in processes.items() if one.is_kernel}
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
 
 
 def _lineage(pid: int, processes: Processes) -> Iterator[int]:
-    """Yield a process, its parent, and so on."""
+    """Yield a PID and then the PIDs of its ancestors."""
     while pid in processes:
         yield pid
         pid = processes[pid].parent
 
 
 def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
-    """Return the ticks between two readings of each process, and those of its ended children."""
+    """Map each PID to the ticks used between two readings by itself and by its exited children."""
     lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
     earlier = {pid: before[pid].waited_ns for pid in lasting}
-    for pid in before.keys() - lasting:  # its parent also gets its time before the first reading
+    # Exclude time used before the first reading, which is also charged to the parent on exit.
+    for pid in before.keys() - lasting:
         if heir := next((one for one in _lineage(pid, before) if one in lasting), None):
             earlier[heir] += before[pid].used_ns + before[pid].waited_ns
     ticks = {}

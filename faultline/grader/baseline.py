@@ -1,0 +1,126 @@
+"""Use a submission's own fault-free result as the baseline for the fault tests.
+
+A submission that tokenizes text differently can still be fault-tolerant. Its counts under faults
+are therefore compared with its own baseline, provided that the baseline covers every file.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from faultline.grader.judge import CORRECT, RunVerdict, judge
+from faultline.grader.miscounted import list_files
+from faultline.grader.sandbox.task import NO_FAULTS, Outcome
+
+Expected = Mapping[str, Counter[str]]
+
+
+class Run(Protocol):
+    def __call__(self, *, doubled: bool) -> Outcome:
+        """Run the submission without faults. See `Task` for the meaning of ``doubled``."""
+
+
+@dataclass(frozen=True)
+class Baseline:
+    """The result of running a submission without faults.
+
+    - ``words``: the verdict for the "words" test.
+    - ``counts``: the submission's counts, if they differ from the serial count.
+    - ``defect``: why the counts cannot be used as a baseline.
+    - ``unseen``: why the grader could not get the complete counts.
+    """
+
+    words: RunVerdict
+    counts: Mapping[str, int] | None = None
+    defect: str = ""
+    unseen: str = ""
+
+
+class BaselineChecker:
+    """Checks one submission's runs and caches its fault-free baseline. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._found: Baseline | None = None
+        self._lock = threading.Lock()
+
+    def judge(
+        self, expected: Expected, fault: str, outcome: Outcome, run: Run
+    ) -> tuple[RunVerdict, RunVerdict]:
+        """Return the verdicts for a run and for the "words" test.
+
+        The first time a fault test produces wrong counts, ``run`` is called once or twice to
+        establish the baseline.
+        """
+        verdict = judge(expected, outcome)
+        words = _words(outcome, verdict)
+        if words.correct:
+            self._found = self._found or Baseline(CORRECT)
+        if fault in NO_FAULTS or words.result != "wrong":
+            return verdict, words
+        with self._lock:
+            found = self._found = self._found or _measure_baseline(expected, run)
+        if found.unseen:
+            # Without a baseline, fail the run only for problems that do not depend on the counts.
+            if not (verdict := judge(expected, outcome, outcome.counts)).correct:
+                return (verdict if outcome.complete else judge(expected, outcome)), found.words
+            cause = f"The fault-free baseline could not be measured. {found.unseen}"
+            verdict = RunVerdict("unknown", 0, {}, cause)
+        elif found.counts:
+            verdict = judge(expected, outcome, found.counts)
+        elif found.defect:
+            verdict = replace(
+                verdict, cause=f"{verdict.cause} Even without faults, {found.defect}."
+            )
+        return verdict, found.words
+
+
+def _words(outcome: Outcome, verdict: RunVerdict) -> RunVerdict:
+    """Return a verdict based only on a run's counts, ignoring any other problems."""
+    if not verdict.wrong and outcome.complete:
+        return CORRECT
+    return verdict if verdict.wrong else replace(verdict, result="unknown")
+
+
+def _measure_baseline(expected: Expected, run: Run) -> Baseline:
+    first = run(doubled=False)
+    words = _words(first, judge(expected, first))
+    if _is_cut_short(first) and not words.correct:
+        return Baseline(words, unseen=first.ended)
+    if words.correct or not first.complete:
+        return Baseline(words)
+    if undercounted := _undercounted_files(expected, first.counts):
+        return Baseline(words, defect=f"every word in {list_files(undercounted)} is undercounted")
+    # If the submission skips files by name or position, this run will skip different content.
+    if _is_cut_short(second := run(doubled=True)):
+        return Baseline(words, unseen=second.ended)
+    if second.counts != {word: 2 * number for word, number in first.counts.items()}:
+        return Baseline(
+            words, defect="the counts do not double when the input files are duplicated"
+        )
+    return Baseline(words, first.counts)
+
+
+def _is_cut_short(outcome: Outcome) -> bool:
+    return outcome.grader_failed or (outcome.at_work and bool(outcome.counts))
+
+
+def _undercounted_files(expected: Expected, counts: Mapping[str, int]) -> list[str]:
+    """Return the files in which every word is undercounted, even ignoring case and punctuation."""
+    undercounted = [name for name, words in expected.items() if words]
+    forms: tuple[Callable[[str], str], ...] = (str, lambda word: re.sub(r"\W", "", word).lower())
+    for form in forms:
+        surplus: Counter[str] = Counter()
+        for word, number in counts.items():
+            surplus[form(word)] += number
+        for words in expected.values() if undercounted else ():
+            for word, number in words.items():
+                surplus[form(word)] -= number
+        undercounted = [
+            name for name in undercounted if all(surplus[form(w)] < 0 for w in expected[name])
+        ]
+    return undercounted
