@@ -179,7 +179,7 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
 
 
 def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
-    """Map each PID to the ticks used between two readings by itself and by its exited children."""
+    """Return the ticks used between two readings, as {pid: (process, its exited children)}."""
     lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
     earlier = {pid: before[pid].waited_ns for pid in lasting}
     # Exclude time used before the first reading, which is also charged to the parent on exit.

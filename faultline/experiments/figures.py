@@ -21,6 +21,8 @@ UNKNOWN = "unknown"
 MIN_RATIO, MIN_CLEAR_RATIO = 1.1, 1.05
 #: A run is "disturbed" if other programs use more than this fraction of the CPU (docs/labs.md).
 BUSY = 0.1
+#: The unit for experiments that measure the counts themselves.
+WORDS_COUNTED = "counted words"
 
 
 class Expected(TypedDict):
@@ -237,9 +239,45 @@ def conclusion(result: Result) -> str:
     return " ".join(texts) or ("No answer." if result.yes else "")
 
 
+class Verdicts(NamedTuple):
+    """How many of an arm's runs had correct counts, had wrong counts, or were inconclusive."""
+
+    correct: int
+    wrong: int
+    unknown: int
+
+    def __str__(self) -> str:
+        text = f"{self.correct} of {sum(self)} correct"
+        if self.wrong:
+            text += f", {self.wrong} wrong"
+        if self.unknown:
+            text += f", {self.unknown} unknown"
+        return text
+
+
+def verdicts_by_arm(result: Result) -> dict[str, Verdicts]:
+    """Tally each arm's verdicts for a correctness question. Return {} for other questions.
+
+    Experiments that measure the counts themselves also get {}, because their measurements already
+    answer the question, and some of their arms are incomplete on purpose.
+    """
+    if result.yes != "right" or not result.compared or result.unit == WORDS_COUNTED:
+        return {}
+    verdicts = {}
+    for label, values in result.figures.items():
+        problems = [reason for reason in result.wrong if reason.startswith(f"{label}: ")]
+        unknown = sum(map(_is_inconclusive, problems))
+        verdicts[label] = Verdicts(len(values) - len(problems), len(problems) - unknown, unknown)
+    return verdicts
+
+
+def _is_inconclusive(reason: str) -> bool:
+    return f": {UNKNOWN}: " in reason
+
+
 def verdict_of_counts(result: Result) -> Literal["yes", "no", "not clear"]:
     """Return whether the counts were correct in every run."""
-    if any(f": {UNKNOWN}: " not in reason for reason in result.wrong):
+    if not all(map(_is_inconclusive, result.wrong)):
         return "no"
     return "yes" if result.compared and not result.wrong else "not clear"
 

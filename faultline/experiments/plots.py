@@ -6,12 +6,15 @@ import statistics
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from faultline.experiments.figures import Result
+from faultline.experiments.figures import Result, Verdicts, verdicts_by_arm
 
 if TYPE_CHECKING:
+    from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
 BLUE, DARK, GREY = "#4878a8", "#1f2d3d", "#8a949e"
+#: The colors for correct, wrong and inconclusive runs.
+VERDICT_COLORS = ("#a8d8b0", "#f09890", "#d0d5da")
 FORMATS = ("png", "svg")
 
 
@@ -27,7 +30,11 @@ def _bars(result: Result) -> Figure:
 
     labels = list(result.figures)[::-1]
     figure = Figure(figsize=(8, 0.8 + 0.38 * len(labels)), dpi=110, layout="constrained")
-    axes = figure.subplots()
+    if verdicts := verdicts_by_arm(result):
+        left, axes = figure.subplots(1, 2, sharey=True)
+        _verdict_bars(left, [verdicts[label] for label in labels])
+    else:
+        axes = figure.subplots()
     for position, label in enumerate(labels):
         values = result.figures[label]
         axes.barh(position, statistics.median(values), color=BLUE, alpha=0.75)
@@ -36,6 +43,17 @@ def _bars(result: Result) -> Figure:
     axes.set_xlabel(result.unit_name)
     axes.spines[["top", "right"]].set_visible(False)
     return figure
+
+
+def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
+    """Draw a stacked bar of each arm's correct, wrong and inconclusive runs."""
+    for position, verdicts in enumerate(arms):
+        starts = [0, verdicts.correct, verdicts.correct + verdicts.wrong]
+        axes.barh(position, list(verdicts), left=starts, color=VERDICT_COLORS)
+        axes.text(sum(verdicts) / 2, position, str(verdicts), ha="center", va="center", color=DARK)
+    axes.locator_params(axis="x", integer=True)
+    axes.set_xlabel("runs checked against a serial count")
+    axes.spines[["top", "right"]].set_visible(False)
 
 
 def _speed_up(result: Result) -> Figure:

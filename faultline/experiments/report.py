@@ -19,6 +19,7 @@ from faultline.experiments.figures import (
     format_number,
     format_ratio,
     format_share,
+    verdicts_by_arm,
 )
 from faultline.experiments.theory import explanation
 from provision.reporting.formats import format_times, plural
@@ -98,8 +99,9 @@ def _image(path: Path, text: str) -> str:
 def table(result: Result) -> list[list[str]]:
     """Return a header row and one row per arm, omitting empty columns."""
     ratios = {item.label: item for item in compare(result)}
-    rows = [["", result.unit_name, "individual runs", "ratio", "baseline", "background CPU load"]]
-    rows[0].append("faults in the last run")
+    verdicts = verdicts_by_arm(result)
+    rows = [["", "counts", result.unit_name, "individual runs", "ratio", "baseline"]]
+    rows[0] += ["background CPU load", "faults in the last run"]
     for label, values in result.figures.items():
         item = ratios.get(label)
         met = result.effects.get(label) or [[]]
@@ -107,6 +109,7 @@ def table(result: Result) -> list[list[str]]:
         rows.append(
             [
                 result.arm_name(label),
+                str(verdicts.get(label, "")),
                 format_number(statistics.median(values)),
                 ", ".join(map(format_number, values)) if len(values) > 1 else "",
                 format_ratio(item.ratio) if item else "",

@@ -9,7 +9,7 @@ from itertools import count as numbers
 from typing import Any
 
 from faultline.experiments.bed import HOSTS
-from faultline.experiments.figures import UNKNOWN
+from faultline.experiments.figures import UNKNOWN, WORDS_COUNTED
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
@@ -187,7 +187,7 @@ def partitions(lab: LabCluster) -> Arms:
     return {plural(int(number), "cut"): partial(count, number) for number in cuts}
 
 
-@experiment("Lab 5", "counted words", yes="right")
+@experiment("Lab 5", WORDS_COUNTED, yes="right")
 def merges(lab: LabCluster) -> Arms:
     """Are the counts correct no matter how often or in what order replicas are merged?"""
     text = lab.text(lab.pick(100, 200), (1,) * 64)

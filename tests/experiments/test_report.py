@@ -1,0 +1,49 @@
+"""A report's chart and table answer its question, including for results from older versions."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from faultline.experiments import report
+from faultline.experiments.figures import Result
+from faultline.experiments.model import all_experiments
+from faultline.experiments.running import answers, as_dict
+
+#: A result as an older version stored it.
+CRASHES = Result.of({
+    "name": "crashes", "lab": "Lab 2", "unit": "seconds", "yes": "right",
+    "question": "Are the counts right wherever a worker crashes?",
+    "quick": True, "seed": 1, "runs": 3, "machine": "a machine",
+    "figures": {"no crash": [1, 1, 1], "after-claim": [3, 3, 4], "before-commit": [3, 4, 4]},
+    "wrong": [
+        "after-claim: invalid: 3 words differ",
+        "before-commit: unknown: the work ended before this fault",
+    ],
+})  # fmt: skip
+
+
+@pytest.mark.parametrize("file", ["crashes.svg", "report.md", "report.html"])
+def test_a_correctness_question_shows_the_verdicts(tmp_path: Path, file: str) -> None:
+    report.write(tmp_path, [CRASHES])
+    text = (tmp_path / file).read_text()
+    for verdicts in ("3 of 3 correct", "2 of 3 correct, 1 wrong", "2 of 3 correct, 1 unknown"):
+        assert verdicts in text
+
+
+def test_unverified_counts_are_not_shown_as_correct() -> None:
+    assert "correct" not in str(report.table(replace(CRASHES, compared=False, wrong=[])))
+
+
+def test_rewording_a_question_keeps_its_stored_result() -> None:
+    crashes = all_experiments()["crashes"]
+    assert answers(CRASHES, crashes)
+    assert not answers(replace(CRASHES, question="How long does a crash take?"), crashes)
+
+
+def test_display_names_do_not_change_json_keys() -> None:
+    result = replace(CRASHES, name="partitions", figures={"0 cuts": [1], "1 cut": [2]}, wrong=[])
+    assert [row[0] for row in report.table(result)[1:]] == ["0 partitions", "1 partition"]
+    assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]
