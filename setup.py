@@ -7,12 +7,15 @@ from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
 NATIVE = "wc/counts/native"
-#: A free-threaded Python has no stable ABI of 3.11, and setuptools refuses the tag there.
+#: Free-threaded Python does not support the 3.11 stable ABI, so setuptools would reject the tag.
 WHEEL = {} if sysconfig.get_config_var("Py_GIL_DISABLED") else {"py_limited_api": "cp311"}
 
 
 class BuildForAllPythons(build_ext):
-    """Name the file as every Python expects. Python 3.15 would add the platform to the name."""
+    """Use a file name that every Python version can import.
+
+    By default, Python 3.15 adds the platform to the name.
+    """
 
     def get_ext_filename(self, fullname: str) -> str:
         return f"{fullname.replace('.', '/')}.abi3.so"
@@ -27,7 +30,7 @@ setup(
             [f"{NATIVE}/_kernel.c"],
             include_dirs=[NATIVE],
             depends=glob(f"{NATIVE}/**/*.h", recursive=True),
-            # One build for Python 3.11 and all later ones.
+            # A single build works on Python 3.11 and later.
             py_limited_api=True,
             define_macros=[("Py_LIMITED_API", "0x030B0000")],
             extra_compile_args=["-std=c11", "-O3", "-fvisibility=hidden"],

@@ -1,4 +1,4 @@
-"""Find the lines that a regular expression matches, with file and line number, like `grep -n`."""
+"""Find lines that match a regular expression, with file names and line numbers like `grep -n`."""
 
 import re
 

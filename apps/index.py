@@ -1,4 +1,4 @@
-"""Build an inverted index: the files that contain each word."""
+"""Build an inverted index that maps each word to the files that contain it."""
 
 import re
 from itertools import groupby
@@ -11,7 +11,7 @@ def map(place, line):
 
 
 def combine(word, paths):
-    for path, _ in groupby(paths):  # equal paths are neighbours
+    for path, _ in groupby(paths):  # Values are sorted, so duplicates are adjacent.
         yield path
 
 

@@ -1,6 +1,6 @@
-"""Join the lines of two inputs by their first field. Tabs separate the fields.
+"""Join two tab-separated inputs on their first field.
 
-Files whose names contain `left` are the left side.
+A file belongs to the left side of the join if its name contains the `left` argument.
 """
 
 import os
@@ -15,7 +15,7 @@ def map(place, line):
 
 
 def reduce(key, rows):
-    left = []  # their rows come first
+    left = []  # Rows from the left side sort first.
     for is_right, rest in rows:
         if not is_right:
             left.append(rest)

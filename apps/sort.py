@@ -1,4 +1,4 @@
-"""Sort all lines by their bytes. `sort -m` merges the files of several reduce tasks."""
+"""Sort lines in byte order. With multiple reduce tasks, merge the output using `sort -m`."""
 
 
 def map(place, line):

@@ -1,4 +1,4 @@
-"""Keep the lines with the greatest numbers. A line has a word, a tab and a number."""
+"""Find the words with the highest counts. Each input line is a word, a tab and a count."""
 
 import heapq
 

@@ -1,4 +1,4 @@
-"""Count requests and bytes by address and status, in access logs in the Common Log Format."""
+"""Count requests and bytes per URL and status code in Common Log Format access logs."""
 
 import re
 

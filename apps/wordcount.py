@@ -1,4 +1,4 @@
-"""Count each word. A word is a maximal run of letters; its case is kept."""
+"""Count how often each word occurs. A word is a case-sensitive sequence of letters."""
 
 import re
 

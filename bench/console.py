@@ -1,4 +1,4 @@
-"""Options, messages and exit codes that all benchmarks share."""
+"""Command-line options, messages and exit codes shared by all benchmarks."""
 
 from __future__ import annotations
 
@@ -10,47 +10,50 @@ from typing import NoReturn
 
 
 def options(doc: str | None, example: str, runs: int) -> argparse.ArgumentParser:
-    """Return a parser with --runs."""
+    """Create an argument parser with the common --runs option."""
     parser = argparse.ArgumentParser(
         description=doc,
-        epilog=f"exit codes: 0 measured; 1 a result was wrong; 2 wrong usage, or could not "
-        f"measure\nexample: {example}",
+        epilog="exit codes: 0 success, 1 incorrect result, 2 usage error or failed benchmark\n"
+        f"example: {example}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--runs", type=positive, default=runs, help=f"runs of each case ({runs})")
+    parser.add_argument(
+        "--runs", type=positive, default=runs, help=f"Number of runs per case (default: {runs})."
+    )
     return parser
 
 
 def positive(text: str) -> int:
-    """Parse a whole number, at least 1, for argparse."""
+    """Parse a command-line argument as a positive integer."""
     try:
         number = int(text)
     except ValueError:
         number = 0
     if number < 1:
-        raise argparse.ArgumentTypeError(f"{text!r}: a whole number, at least 1")
+        raise argparse.ArgumentTypeError(f"Expected a positive integer, got {text!r}.")
     return number
 
 
 def say(text: str) -> None:
-    """Print a message on standard error."""
+    """Print a message to standard error."""
     print(text, file=sys.stderr, flush=True)
 
 
 class WrongResult(Exception):
-    """A measured system gave a wrong answer."""
+    """A system under test returned an incorrect result."""
 
 
 def run(measure: Callable[[], int]) -> NoReturn:
-    """Exit with the benchmark's code; for an error, print one message and exit with its code."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # clusters are destroyed
+    """Run a benchmark and exit with its status, reporting errors without a traceback."""
+    # Treat SIGTERM like Ctrl-C so that clusters are cleaned up.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         sys.exit(measure())
     except WrongResult as error:
-        say(f"wrong: {error}")
+        say(f"Incorrect result: {error}")
         sys.exit(1)
     except KeyboardInterrupt:
         sys.exit(130)
     except Exception as error:
-        say(f"could not measure: {type(error).__name__}: {error}")
+        say(f"The benchmark failed with {type(error).__name__}: {error}")
         sys.exit(2)

@@ -1,4 +1,4 @@
-"""A separate cluster for measurements: provisioned from a temporary inventory, then destroyed."""
+"""Temporary clusters and measurement helpers for the benchmarks."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ REPOSITORY = Path(__file__).resolve().parent.parent
 
 
 class Bench:
-    """One provisioned cluster, of the checkout in ``folder``."""
+    """A provisioned cluster that runs the code checked out in ``folder``."""
 
     def __init__(self, inventory: Path, folder: Path = REPOSITORY) -> None:
         self.inventory = inventory
         self.folder = folder
 
     def command(self, *words: str) -> list[str]:
-        """Return the command line of `fab` with these words, to be run with ``popen_options``."""
+        """Build a `fab` command line. Run it with ``popen_options`` to target this cluster."""
         return [str(Path(sys.executable).with_name("fab")), *words]
 
     @property
     def popen_options(self) -> dict[str, Any]:
-        """The keyword arguments of a process that is this cluster's `fab`."""
+        """The subprocess keyword arguments for running `fab` against this cluster."""
         environment = {**os.environ, "FAULTLINE_INVENTORY": str(self.inventory)}
         return {"cwd": self.folder, "env": environment}
 
@@ -49,7 +49,7 @@ class Bench:
             check=False,
         )
         if check and done.returncode != 0:
-            raise RuntimeError(f"fab {' '.join(words)}: {done.stderr or done.stdout}")
+            raise RuntimeError(f"`fab {' '.join(words)}` failed: {done.stderr or done.stdout}")
         return done.stdout
 
 
@@ -61,16 +61,16 @@ def cluster(
     redis: dict[str, Any] | None = None,
     **workers: Any,
 ) -> Iterator[Bench]:
-    """Yield a cluster of ``hosts`` namespaces, with these [redis] and [workers] settings.
+    """Provision a temporary cluster with the given [redis] and [workers] settings.
 
-    The checkout in ``folder`` provisions it.
+    The hosts are network namespaces, and run the code checked out in ``folder``.
     """
     with tempfile.TemporaryDirectory(prefix="faultline-bench-") as made:
         inventory = Path(made) / "inventory.toml"
-        # Earlier versions have no recorded runs, and refuse this table.
+        # Older versions don't record runs and would reject the [runs] table.
         recorded = (folder / "faultline" / "control" / "runs").exists()
         runs = {"runs": {"folder": f"{made}/runs"}} if recorded else {}
-        # A random name, because another run, or a test, may use this machine.
+        # Use a random name to avoid clashing with other benchmarks or tests on this machine.
         name = f"b{secrets.token_hex(4)}"
         write_inventory(inventory, name, {"redis": redis or {}, "workers": workers, **runs}, hosts)
         bench = Bench(inventory, folder)
@@ -83,17 +83,17 @@ def cluster(
 
 @contextmanager
 def folder() -> Iterator[Path]:
-    """Yield a folder for output; it is removed afterwards."""
+    """Yield a temporary output directory."""
     with tempfile.TemporaryDirectory(prefix="faultline-bench-", dir="/var/tmp") as name:
         Path(name).chmod(0o755)
         yield Path(name)
 
 
 def ratios(values: Sequence[float], base: Sequence[float]) -> dict[str, float]:
-    """Compare ``values`` with ``base``: the ratio of medians, and the extreme ratios of one run.
+    """Return the median of ``values`` relative to ``base``, and the range of per-round ratios.
 
-    Interleaved cases run under the same conditions, so the ratios within runs vary less than
-    seconds.
+    Cases in the same round run under similar conditions, so their ratios vary less than their
+    absolute times.
     """
     pairs = [value / reference for value, reference in zip(values, base, strict=True)]
     return {
@@ -104,9 +104,10 @@ def ratios(values: Sequence[float], base: Sequence[float]) -> dict[str, float]:
 
 
 def processor_seconds() -> float:
-    """Return a clock of the processor seconds of the whole machine, without this process.
+    """Return the total CPU time used on this machine, in seconds, excluding this process.
 
-    A sum over processes would lack children that nobody waits for, such as the hosts' commands.
+    Adding up per-process times would miss child processes that are never waited for, such as
+    commands running on the hosts.
     """
     times = psutil.cpu_times()
     busy = times.user + times.nice + times.system + times.irq + times.softirq
@@ -114,7 +115,7 @@ def processor_seconds() -> float:
 
 
 def machine() -> str:
-    """Return the date and the machine's cores, type and kernel, for the heading of figures."""
+    """Return the date, core count, architecture and kernel version for a report heading."""
     cores = subprocess.run(["nproc"], capture_output=True, text=True, check=True).stdout.strip()
     kernel = platform.release().split("-")[0]
     return f"{date.today().isoformat()}, {cores} cores, {platform.machine()}, Linux {kernel}"

@@ -1,8 +1,7 @@
-"""Memory of several processes together: the greatest sum of their shares, sampled.
+"""Measure the peak combined memory use of a group of processes by sampling.
 
-A process' share (PSS) counts a page that n processes share as 1/n in each, so a sum counts no page
-twice. Where PSS cannot be read, the share is the unshared memory (USS), or else the resident memory
-(RSS).
+We use the proportional set size (PSS), which divides each shared page among the processes that use
+it so that nothing is counted twice. If PSS is unavailable, we fall back to USS and then RSS.
 """
 
 from __future__ import annotations
@@ -15,20 +14,20 @@ from dataclasses import dataclass
 
 import psutil
 
-#: The minimum of seconds between two samples, and of the share of time without sampling. A sample
-#: of a process with 1 GB takes some 10 ms.
+#: The minimum interval between samples, and the minimum fraction of time that the sampler is idle.
+#: Sampling a 1 GB process takes about 10 ms.
 SAMPLE_SECONDS, UNDISTURBED = 0.1, 0.95
 
 
 @dataclass
 class Peak:
-    """The greatest sum so far, in bytes."""
+    """The highest total memory use seen so far, in bytes."""
 
     size: int = 0
 
 
 def share(process: psutil.Process) -> int:
-    """Return a process' memory in bytes; 0 if it has ended."""
+    """Return a process's memory use in bytes, or 0 if it has exited."""
     with suppress(psutil.NoSuchProcess, psutil.ZombieProcess, FileNotFoundError):
         try:
             memory = process.memory_full_info()
@@ -41,17 +40,17 @@ def share(process: psutil.Process) -> int:
 
 
 def tree(pid: int) -> list[psutil.Process]:
-    """Return a process and all its descendants; none if it has ended."""
+    """Return a process and all its descendants, or an empty list if it has exited."""
     with suppress(psutil.NoSuchProcess):
         top = psutil.Process(pid)
         return [top, *top.children(recursive=True)]
     return []
 
 
-def processes_naming(*texts: str) -> list[psutil.Process]:
-    """Return the processes with one of these texts in their command line.
+def processes_matching(*texts: str) -> list[psutil.Process]:
+    """Return the processes whose command line contains any of the given strings.
 
-    This process and its ancestors are left out.
+    The current process and its ancestors are excluded.
     """
     above = {process.pid for process in [psutil.Process(), *psutil.Process().parents()]}
     matching = []
@@ -69,14 +68,15 @@ def total(processes: Iterable[psutil.Process]) -> int:
 
 @contextmanager
 def sample(processes: Callable[[], Iterable[psutil.Process]]) -> Iterator[Peak]:
-    """Sample the memory of the ``processes`` until the end of the block; yield the peak."""
+    """Sample memory use in the background, yielding a Peak that is kept up to date."""
     peak, done = Peak(), threading.Event()
 
     def run() -> None:
         while True:
             began = time.thread_time()
             peak.size = max(peak.size, total(processes()))
-            took = time.thread_time() - began  # not the clock's time, which grows with the load
+            # Use CPU time, because wall time grows with the load.
+            took = time.thread_time() - began
             if done.wait(max(SAMPLE_SECONDS, took * UNDISTURBED / (1 - UNDISTURBED))):
                 return
 

@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.15"] # the oldest and the newest
+        python: ["3.11", "3.15"] # the oldest and newest supported versions
         command: [scripts/test, scripts/test --slow]
     steps:
       - uses: actions/checkout@v5

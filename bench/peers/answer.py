@@ -1,11 +1,11 @@
-"""The command line that all peers share: files in, one JSON line out.
+"""The command-line interface shared by the peers (the systems we compare faultline against).
 
     python bench/peers/duckdb_words.py --workers 2 FILE... @LISTING...
 
-A LISTING names one file a line. The output holds the number of `distinct` words, the `total` of
-their counts, and a `digest` of the 1,000 most frequent (by count, then by UTF-8 bytes, both
-descending). Answers with the same three values count as equal. Every system computes them cheaply,
-so none spends time on the output of millions of words.
+A LISTING is a file with one path per line. The output is one line of JSON with the number of
+`distinct` words, the `total` word count, and a `digest` of the top 1,000 words (in descending order
+of count, then of UTF-8 bytes). Two results are considered equal if all three values match. They are
+cheap to compute, so no system has to spend time printing millions of words.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ TOP = 1000
 
 @dataclass(frozen=True)
 class Answer:
-    """A peer's result."""
+    """A summary of a word count, used to compare results between systems."""
 
     distinct: int
     total: int
@@ -31,7 +31,7 @@ class Answer:
 
 
 def answer(distinct: int, total: int, top: Iterable[Any]) -> Answer:
-    """Return the answer for the TOP most frequent (word, count) pairs, in any order."""
+    """Build an Answer from the totals and the top (word, count) pairs, which need not be sorted."""
     rows = sorted(((int(count), str(word)) for word, count in top), reverse=True)
     return Answer(
         int(distinct), int(total), hashlib.sha256(json.dumps(rows).encode()).hexdigest()[:16]
@@ -39,16 +39,23 @@ def answer(distinct: int, total: int, top: Iterable[Any]) -> Answer:
 
 
 def answer_of(counts: Mapping[str, int]) -> Answer:
-    """Return the answer for all counts. Comparing str orders words as their UTF-8 bytes."""
+    """Build an Answer from a complete mapping of words to counts.
+
+    Ties are broken by string order, which is the same as UTF-8 byte order.
+    """
     top = heapq.nlargest(TOP, counts.items(), key=lambda row: (row[1], row[0]))
     return answer(len(counts), sum(counts.values()), top)
 
 
 def main(count: Callable[[list[str], int], Answer]) -> None:
-    """Count the files of the command line with ``count(paths, workers)``; print its answer."""
-    parser = argparse.ArgumentParser(description="count words as str.split() finds them")
-    parser.add_argument("--workers", type=int, default=2, help="processes or threads (2)")
-    parser.add_argument("files", nargs="+", help="files, or @LISTING with one a line")
+    """Call ``count(paths, workers)`` with the command-line arguments and print the result."""
+    parser = argparse.ArgumentParser(description="Count whitespace-separated words.")
+    parser.add_argument(
+        "--workers", type=int, default=2, help="Number of processes or threads (default: 2)."
+    )
+    parser.add_argument(
+        "files", nargs="+", help="Input files, or @FILE to read one path per line from FILE."
+    )
     arguments = parser.parse_args()
     paths: list[str] = []
     for name in arguments.files:

@@ -1,4 +1,4 @@
-"""Dask bag: a partition a file, `frequencies` folded as a tree, in a pool of processes."""
+"""Count words with a Dask bag, using one partition per file and a tree reduction."""
 
 from __future__ import annotations
 

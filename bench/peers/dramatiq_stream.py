@@ -1,4 +1,4 @@
-"""A task queue: an actor of Dramatiq on Redis, which counts a file a message."""
+"""Count a stream of files with the Dramatiq task queue on Redis, one message per file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import redis
 from dramatiq.brokers.redis import RedisBroker
 from paced import commit, main
 
-#: The variable that gives the server's socket to Dramatiq's workers, which import this module.
+#: The environment variable that passes the Redis socket path to Dramatiq's worker processes.
 SOCKET = "FAULTLINE_BENCH_SOCKET"
 
 

@@ -1,9 +1,9 @@
-"""DuckDB: lines by read_csv, split at blanks, grouped.
+"""Count words with DuckDB by splitting lines on spaces and grouping the result.
 
-The corpora have only blanks and newlines as white space, so `string_split` is correct here, and ten
-times as fast as a regular expression. It would be wrong for other texts, and DuckDB's regular
-expressions know only ASCII's white space. read_csv takes 2 to 80 times less time than read_text, as
-it reads a file in parts.
+The only whitespace in our corpora is spaces and newlines, so we can use `string_split`, which is
+ten times as fast as a regular expression. Neither would be correct for arbitrary text, because
+DuckDB's regular expressions only recognize ASCII whitespace. read_csv reads files in chunks, which
+makes it 2 to 80 times as fast as read_text.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import duckdb
 from answer import TOP, Answer, answer, main
 
-#: The separator is a byte that no text here has, so each line is one column.
+#: The delimiter never occurs in the corpora, so each line is read as a single column.
 SQL = """
 create table counts as
 select word, count(*) as n

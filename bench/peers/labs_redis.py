@@ -1,7 +1,7 @@
-"""The labs' way: counting in Python, and a pipeline of ZINCRBY, one for each word of each file.
+"""Count words as the course labs do, with one ZINCRBY per distinct word in each file.
 
-It starts its own Redis server, with a socket in a temporary folder. Processes take files, and send
-each file's counts as one pipeline. The result is the server's sorted set.
+This starts a private Redis server on a temporary Unix socket. Worker processes count each file in
+Python and send the counts in a single pipeline, building up the result in a sorted set.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def add_file(socket: str, path: str) -> None:
 
 
 def result(client: redis.Redis) -> Answer:
-    """Return the answer in the server, whose sorted set already has an answer's order."""
+    """Build an Answer from the sorted set in Redis, which is already in the required order."""
     total = 0
     distinct = client.zcard(KEY)
     for first in range(0, distinct, SLICE):

@@ -1,12 +1,12 @@
-"""The same map functions on other systems, each of which groups values by key in its usual way.
+"""Run our apps' map functions on other systems, using each system's native grouping.
 
     python bench/peers/map_reduce.py dask --app wordcount --workers 2 --output OUT FILE... @LISTING
 
-A LISTING names one file a line. The output is one file of lines.
+A LISTING is a file with one path per line. The output is a single text file.
 
-counter  multiprocessing: a dict for each file, added up by the parent
-dask     Dask bag: a partition a file, `foldby`
-spark    PySpark: an RDD of a partition a file, `reduceByKey`. Needs Java
+counter  multiprocessing, with one dict per file, merged by the parent process.
+dask     A Dask bag with one partition per file, using `foldby`.
+spark    A PySpark RDD with one partition per file, using `reduceByKey`. Requires Java.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ APPS = Path(__file__).resolve().parent.parent.parent / "apps"
 
 
 def pairs(app: str, path: str) -> Iterator[tuple[str, Any]]:
-    """Yield the (key, value) pairs of the app's map for a file.
+    """Run an app's map function on a file and yield the (key, value) pairs.
 
-    The values of the index are sets, which can be added up.
+    For the index app, values are wrapped in sets so that they can be merged.
     """
     function = runpy.run_path(str(APPS / f"{app}.py"))["map"]
     text = Path(path).read_text()
@@ -99,7 +99,7 @@ def main() -> None:
     systems = {"counter": counter, "dask": dask, "spark": spark}
     parser.add_argument("system", choices=systems)
     parser.add_argument("--app", choices=("wordcount", "index"), required=True)
-    parser.add_argument("--workers", type=int, default=2, help="processes (2)")
+    parser.add_argument("--workers", type=int, default=2, help="Number of processes (default: 2).")
     parser.add_argument("--output", required=True, type=Path)
     parser.add_argument("files", nargs="+")
     arguments = parser.parse_args()

@@ -1,10 +1,10 @@
-"""Streams on other systems: a Redis server, a schedule, and the work for each file.
+"""A shared harness for benchmarking file streams on other Redis-based systems.
 
-    python bench/peers/redis_stream.py --workers 6 --files 5000 --rate 500 FOLDER
+    python bench/peers/redis_stream.py --workers 6 --files 5000 --rate 500 DIR
 
-The folder's files are sent repeatedly until --files were sent; without a rate all are due at once.
-The output is one JSON line: "files", "seconds" from the time the first was due until the last was
-done, "p50_ms" and "p99_ms" of the files' latencies, and "words", the number of counted words.
+The files in DIR are sent in a loop until the --files limit is reached. Without --rate, they are all
+sent at once. The output is one line of JSON with the number of "files" and "words" counted, the
+total elapsed "seconds", and the latency percentiles "p50_ms" and "p99_ms".
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ import redis
 
 COUNTS, TIMES = "counts", "times"
 SETTINGS = ("--port", "0", "--save", "", "--appendonly", "no", "--logfile", "/dev/null")
-#: Number of files sent before the measurement, so that all workers have started.
+#: How many files to send before measuring, to give all workers time to start.
 WARM_UP = 200
 POLL_SECONDS = 0.02
 
@@ -33,9 +33,9 @@ Send = Callable[[redis.Redis, str, float], None]
 
 
 def commit(client: redis.Redis, path: str, due: float, also: Callable[[Any], None]) -> None:
-    """Count a file, and add its words as the labs do: one ZINCRBY each, in a pipeline.
+    """Count a file and send one pipelined ZINCRBY per distinct word, as the course labs do.
 
-    ``also`` adds commands to the pipeline.
+    ``also`` is called with the pipeline so that it can add more commands.
     """
     counts = Counter(Path(path).read_text().split())
     with client.pipeline(transaction=False) as pipeline:
@@ -63,10 +63,7 @@ def _server() -> Iterator[str]:
 
 
 def _send(client: redis.Redis, send: Send, paths: list[str], rate: float) -> float:
-    """Send the files on schedule, and wait until all are done.
-
-    Return the time at which the first was due.
-    """
+    """Send the files at the given rate, wait until all are counted, and return the start time."""
     client.delete(TIMES, COUNTS)
     began = time.time()
     for number, path in enumerate(paths):
@@ -80,12 +77,16 @@ def _send(client: redis.Redis, send: Send, paths: list[str], rate: float) -> flo
 
 
 def main(work: Callable[[str, int], list[Any]], send: Send) -> None:
-    """Run the command line. ``work(socket, number)`` starts workers and returns their processes."""
-    parser = argparse.ArgumentParser(description="count a stream of files")
-    parser.add_argument("--workers", type=int, default=2, help="processes (2)")
-    parser.add_argument("--files", type=int, default=5000, help="number of files to send (5000)")
-    parser.add_argument("--rate", type=float, default=0, help="files a second (all at once)")
-    parser.add_argument("folder", type=Path)
+    """Parse the command line and run the benchmark.
+
+    ``work(socket, number)`` must start the workers and return their processes.
+    """
+    parser = argparse.ArgumentParser(description="Count the words in a stream of files.")
+    add = parser.add_argument
+    add("--workers", type=int, default=2, help="Number of processes (default: 2).")
+    add("--files", type=int, default=5000, help="Number of files to send (default: 5000).")
+    add("--rate", type=float, default=0, help="Files per second (default: send all at once).")
+    add("folder", type=Path)
     arguments = parser.parse_args()
     stock = cycle(sorted(map(str, arguments.folder.iterdir())))
     with _server() as socket, redis.Redis(unix_socket_path=socket) as client:

@@ -1,4 +1,4 @@
-"""A plain script: reads the files one by one, and counts with a Counter."""
+"""Count words in a single process with collections.Counter."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""polars: lines by scan_csv, split at blanks, grouped, on the streaming engine.
+"""Count words with the Polars streaming engine by splitting lines on spaces.
 
-`\\s` would split at Unicode's white space, which differs from Python's at U+001C to U+001F. These
-corpora have only blanks and newlines, and splitting at a blank is faster.
+The only whitespace in our corpora is spaces and newlines. Splitting on `\\s` would be slower, and
+would not quite match str.split(), which also treats U+001C to U+001F as whitespace.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ def count(paths: list[str], _workers: int) -> Answer:
     lines = pl.scan_csv(
         paths,
         has_header=False,
-        separator="\x01",  # no text here has this byte, so each line is one column
+        separator="\x01",  # This byte never occurs, so each line is a single column.
         quote_char=None,
         schema={"line": pl.String},
         truncate_ragged_lines=False,

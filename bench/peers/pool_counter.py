@@ -1,4 +1,4 @@
-"""multiprocessing: a Counter for each file in a pool, added up by the parent."""
+"""Count words with Counters in a multiprocessing pool, and merge them in the parent process."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import Counter
 
 from answer import Answer, answer_of, main
 
-#: The maximum of files in a message to a process, so that small files do not need one each.
+#: The maximum number of files per task. Batching reduces the overhead for small files.
 BATCH_FILES = 64
 
 

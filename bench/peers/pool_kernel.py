@@ -1,8 +1,7 @@
-"""multiprocessing with faultline's compiled kernel, without Redis: the highest possible speed.
+"""Count words with faultline's C extension in a process pool, as an upper bound on speed.
 
-Each process takes files one by one, and counts all of them into one table. Only that table's delta
-goes to the parent, which adds up the deltas. Nothing is durable, a process that dies is not
-replaced, and no file is split.
+Each process claims files one at a time, counts them into a single table, and sends that table to
+the parent to be merged. There is no Redis, durability or crash recovery, and files are never split.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ shared: Synchronized[int]
 
 
 def pieces(paths: list[str], next_file: Synchronized[int]) -> Iterator[bytes]:
-    """Yield the bytes of the files that this process takes, with a newline after each file."""
+    """Claim files one at a time and yield their contents, adding a newline after each file."""
     while True:
         with next_file.get_lock():
             number = next_file.value
@@ -40,7 +39,7 @@ def pieces(paths: list[str], next_file: Synchronized[int]) -> Iterator[bytes]:
 
 
 def share(next_file: Synchronized[int]) -> None:
-    """Store the counter of taken files in a global of this process."""
+    """Initialize a pool process with the shared index of the next unclaimed file."""
     global shared  # noqa: PLW0603
     shared = next_file
 

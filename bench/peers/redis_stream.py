@@ -1,5 +1,7 @@
-"""A plain consumer loop on Redis Streams: XREADGROUP, count, ZINCRBY, XACK. No leases, no takeover,
-one Redis."""
+"""Count a stream of files with a simple Redis Streams consumer (XREADGROUP, ZINCRBY, XACK).
+
+It uses a single Redis server, and has no leases or recovery from worker failures.
+"""
 
 from __future__ import annotations
 

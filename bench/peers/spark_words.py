@@ -1,7 +1,7 @@
-"""PySpark: DataFrame of lines, split at blanks, grouped, on local threads.
+"""Count words with a PySpark DataFrame in local mode. Requires Java.
 
-No column passes through Python, which is the faster way in Spark. Its `split` takes Java's regular
-expressions, and splits at a single blank without one. Needs Java.
+For speed, no data passes through Python. Spark's `split` takes a Java regular expression, but skips
+the regex engine when the pattern is a single space.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Wait until the cluster has done all the work that a job leaves: compaction and checkpoints.
+"""Wait for the compaction and checkpoints that follow a job to finish.
 
-It runs on a host, whose Python gets this program as text, with these arguments: wc.json, the job,
-the limit in seconds. It prints its own processor seconds, or fails with the work that is left.
-Older checkouts run it too.
+This script runs on a host via `python -c`, and must also work with older checkouts. Its arguments
+are the path to wc.json, the job name and a timeout in seconds. It prints its own CPU time on
+success, or reports the pending work if it times out.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ POLL_SECONDS = 0.2
 
 
 def work_left(replicas: Sequence[Replica], job: str) -> Iterator[str]:
-    """Yield what the replicas have still to do. Each replica is an origin."""
+    """Yield a description of any pending work. Assumes that every replica is also an origin."""
     origins = [replica.name for replica in replicas]
     try:
         for replica in replicas:
             for name, origin in replica.job(job).status(origins).origins.items():
                 if origin.through != origin.total or replica.client.hlen(JobKeys(job).deltas(name)):
-                    yield f"{replica.name} has not folded all deltas of {name}"
-        for replica in replicas:  # after the folds, which are changes to save
+                    yield f"{replica.name} has not finished compacting the counts from {name}."
+        for replica in replicas:  # Check this last, because compaction creates unsaved changes.
             info = replica.server()
             if info["rdb_changes_since_last_save"] or info["rdb_bgsave_in_progress"]:
-                yield f"{replica.name} has unsaved changes"
+                yield f"{replica.name} has unsaved changes."
     except Unavailable as error:
         yield str(error)
 
@@ -43,7 +43,7 @@ def main() -> None:
     deadline = time.monotonic() + float(limit)
     while work := next(work_left(replicas, job), ""):
         if time.monotonic() > deadline:
-            sys.exit(f"not idle after {limit} s: {work}")
+            sys.exit(f"The cluster is still busy after {limit} s. {work}")
         time.sleep(POLL_SECONDS)
     print(time.process_time())
 

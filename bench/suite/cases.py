@@ -1,7 +1,7 @@
-"""Benchmark cases that run in turn, and their results.
+"""Run benchmark cases in interleaved rounds and collect their results.
 
-Each round runs every case once, so that changes of the machine's speed affect all alike. A case
-whose first run took longer than SLOW_SECONDS is run less often: the table shows the number of runs.
+Each round runs every case once, so that variations in machine speed affect all cases equally. A
+case gets fewer runs if its first run takes longer than SLOW_SECONDS.
 """
 
 from __future__ import annotations
@@ -17,23 +17,24 @@ from bench.harness import machine
 from bench.suite.systems import RunResult
 
 SLOW_SECONDS = 30.0
-#: The beginning of the names of this project's systems.
+#: The name prefix for faultline's own results.
 OURS = "faultline"
-#: The prefix of a system's name if it belongs to an older checkout.
+#: The name prefix for results from an older checkout.
 BEFORE = "before: "
-#: The error of a system whose answer to the same question changes.
-UNSTABLE = "its answers differ from run to run"
-#: The error of a job whose counts differ from those of `fab verify`.
-INVALID = "fab verify finds its counts invalid"
-#: Names of other seconds of a run.
+#: The error reported when a system gives different results for the same input.
+UNSTABLE = "The results differ from run to run."
+#: The error reported when a job fails verification.
+INVALID = "`fab verify` found incorrect counts."
+#: Keys for a run's additional timings.
 IDLE, CPU, VERIFY = "until idle", "of processor", "of verify"
 
 
 @dataclass
 class Case:
-    """One measurement of ``system``. ``at`` is its position on the table's axis.
+    """A benchmark to run on one system.
 
-    ``size`` is in bytes. ``unchecked``: its answer is not compared with the others'.
+    ``size`` is the input size in bytes, and ``at`` is the case's position on the table's axis. If
+    ``unchecked`` is set, the result is not compared with those of other systems.
     """
 
     system: str
@@ -46,9 +47,10 @@ class Case:
 
 @dataclass
 class Row:
-    """The results of a case: seconds and bytes of memory of each run, and other seconds by name.
+    """The measurements for a case, with one list entry per run.
 
-    ``redis`` has the bytes that were left in all Redis servers, ``disk`` in all hosts' folders.
+    ``memory``, ``redis`` and ``disk`` are in bytes. The last two are totals across all hosts after
+    the run. ``more`` contains additional timings, keyed by name.
     """
 
     system: str
@@ -70,10 +72,10 @@ class Row:
 
 @dataclass
 class Table:
-    """Rows that are compared.
+    """A group of results to compare.
 
-    Answers are compared among rows with the same bytes, files and position; times with those of the
-    system ``base``, if there is one.
+    Rows with the same input size, file count and axis position must have the same answer. If
+    ``base`` is set, times are also reported relative to that system.
     """
 
     title: str
@@ -84,7 +86,7 @@ class Table:
 
 @dataclass
 class Section:
-    """The results of one section, in the form in which they are saved."""
+    """The results of one benchmark section, as saved by --json."""
 
     name: str
     runs: int
@@ -115,7 +117,7 @@ def measure(
             _add(row, case.call(), case.unchecked)
             result = row.error or f"{row.seconds[-1]:.2f} s"
             position = f", {case.at:,.0f} {axis}" if axis else ""
-            say(f"  {title}: run {number}: {case.system}{position}: {result}")
+            say(f"  {title} (run {number}), {case.system}{position}: {result}")
     return Table(title, rows, axis)
 
 
@@ -141,11 +143,11 @@ def _add(row: Row, result: RunResult, unchecked: bool) -> None:
 
 
 def disagreements(tables: Sequence[Table]) -> list[str]:
-    """Return a line for each system whose answer differs from the majority's on the same files."""
+    """Return an error message for each system that is wrong or disagrees with the majority."""
     lines = []
     for table in tables:
         lines += [
-            f"{table.title}: {row.system}: {row.error}"
+            f"{table.title} ({row.system}): {row.error}"
             for row in table.rows
             if row.error in (UNSTABLE, INVALID)
         ]
@@ -157,7 +159,7 @@ def disagreements(tables: Sequence[Table]) -> list[str]:
             answers = [json.dumps(row.answer, sort_keys=True) for row in rows]
             majority = statistics.mode(answers)
             lines += [
-                f"{table.title}: {row.system} found {answer}, the others {majority}"
+                f"{table.title}: {row.system} returned {answer}, but most returned {majority}."
                 for row, answer in zip(rows, answers, strict=True)
                 if answer != majority
             ]

@@ -1,11 +1,12 @@
-"""Corpora: sets of files of one size, cut from real text or made of generated words.
+"""Build benchmark corpora, which are sets of equally sized files of real or generated text.
 
-Generated words follow Zipf's law (the word of rank r in proportion to 1 / r), or are all equally
-frequent. The latter is the hardest text with that many distinct words, as no word comes again soon.
+Generated words follow either Zipf's law (the word with rank r has a frequency proportional to 1/r)
+or a uniform distribution. Uniform text is the worst case for a given vocabulary size, because
+repeats of a word are as far apart as possible.
 
-Corpora are stored under /var/tmp, where the workers' user can read them, in folders named after
-their recipe. A set larger than the text repeats it; a corpus records how many of its bytes are
-distinct.
+Corpora are cached under /var/tmp, where the workers can read them, in directories named after their
+parameters. If a corpus is larger than the source text, the text is repeated, and the corpus records
+how much of it is unique.
 """
 
 from __future__ import annotations
@@ -21,32 +22,32 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.suite.debian_text import recipe, stock
+from bench.suite.debian_text import recipe, source_text
 
 CACHE = Path("/var/tmp/faultline-corpora")
 REAL, ZIPF, EQUAL = "real", "zipf", "equal"
-#: Generated text: distinct words in its vocabulary, and words in a block.
+#: The default vocabulary size and the number of words per block for generated text.
 VOCABULARY, DRAWN = 1_000_000, 1_000_000
 SEED = 1
-#: Equally frequent words: rank times an odd number, modulo 16^7, gives each rank a different word
-#: of 7 hexadecimal digits, in no visible order.
-SCRAMBLE, MOST_EQUAL = 0x9E3779B, 16**7
+#: For uniform text, multiplying the rank by an odd number modulo 16^7 produces unique 7-digit
+#: hexadecimal words in a seemingly random order.
+SCRAMBLE, MAX_EQUAL = 0x9E3779B, 16**7
 EQUAL_BYTES = 8
-#: Part of a corpus' key. Increase it when files are cut in another way.
+#: Part of the cache key. Increment it if you change how text is divided into files.
 VERSION = 1
 
 
-#: Bytes of the disk that corpora leave free.
+#: How much disk space to leave free.
 RESERVED_BYTES = 5_000_000_000
 
 
 class InsufficientSpace(Exception):
-    """The disk, the memory or the text is too small; the message has the numbers."""
+    """There is not enough disk space, memory or text for a corpus."""
 
 
 @dataclass(frozen=True)
 class Corpus:
-    """``files`` files in ``folder`` with ``size`` bytes, of which ``distinct`` are not repeated."""
+    """A directory of input files, with ``size`` bytes in total and ``distinct`` unique bytes."""
 
     kind: str
     folder: Path
@@ -60,14 +61,14 @@ class Corpus:
 
     @property
     def listing(self) -> Path:
-        """The file with the path of every file, one a line: too many for a command line."""
+        """A file that lists every input path, because they may not fit on a command line."""
         return self.folder / "files.list"
 
     def paths(self) -> list[Path]:
         return [Path(line) for line in self.listing.read_text().splitlines()]
 
     def warm(self) -> None:
-        """Read all files once, so that no case includes the time of the disk."""
+        """Load every file into the page cache so that disk reads don't affect the timings."""
         for path in self.paths():
             path.read_bytes()
 
@@ -81,11 +82,11 @@ def corpus(
     words: int = 0,
     cache: Path = CACHE,
 ) -> Corpus:
-    """Return ``files`` files of about ``size`` bytes: at most 3 less, as no character is cut.
+    """Return a corpus of ``files`` files of about ``size`` bytes each, building it if necessary.
 
-    ``words`` is the number of distinct words in generated text (default: VOCABULARY), if it is long
-    enough. Raises NoText if real text cannot be downloaded, InsufficientSpace if the disk has no
-    room for it.
+    Files can be a few bytes short to avoid splitting a character. ``words`` is the vocabulary size
+    for generated text (default: VOCABULARY). Raises NoText if the source text cannot be downloaded,
+    or InsufficientSpace if the disk is too full.
     """
     words = words or VOCABULARY
     cache.mkdir(parents=True, exist_ok=True)
@@ -98,29 +99,30 @@ def corpus(
         free = shutil.disk_usage(cache).free
         if free < files * size + RESERVED_BYTES:
             raise InsufficientSpace(
-                f"{files * size:,} bytes of text, and {free:,} are free in {cache}"
+                f"The corpus needs {files * size:,} bytes plus a reserve of {RESERVED_BYTES:,}, "
+                f"but {cache} only has {free:,} bytes free."
             )
-        say(f"making {files:,} files of {size:,} bytes ({kind})")
+        say(f"building a corpus ({kind}, {files:,} x {size:,} bytes)")
         shutil.rmtree(folder, ignore_errors=True)
         with tempfile.TemporaryDirectory(dir=cache, prefix="new-") as name:
             if kind == REAL:
                 contents = _real(files, size, cache, say)
             else:
-                contents = _made(files, size, blocks(kind, words))
+                contents = _generated(files, size, blocks(kind, words))
             figures = _write(Path(name), folder, contents)
-            limit = stock(cache, say).size if kind == REAL else figures["size"]
+            limit = source_text(cache, say).size if kind == REAL else figures["size"]
             figures["distinct"] = min(limit, figures["size"])
             (Path(name) / "about.json").write_text(json.dumps(figures))
             Path(name).chmod(0o755)
             Path(name).rename(folder)
-            Path(name).mkdir()  # for its context to remove
+            Path(name).mkdir()  # TemporaryDirectory expects to remove it.
     return Corpus(kind, folder, **json.loads(about.read_text()))
 
 
 def linked(text: Corpus, files: int, folder: Path) -> Corpus:
-    """Return a corpus of hard links in ``folder``: to the text's files in turn, again and again.
+    """Build a corpus in ``folder`` by hard-linking the files in ``text``, repeating as needed.
 
-    It takes no space on the disk or in the page cache.
+    The new corpus uses no extra space on disk or in the page cache.
     """
     paths = [folder / f"{number:06}.txt" for number in range(files)]
     for path, target in zip(paths, itertools.cycle(text.paths())):
@@ -136,7 +138,7 @@ def clean(cache: Path = CACHE) -> None:
 
 
 def whole_characters(data: bytes) -> bytes:
-    """Return the bytes without the parts of characters that were cut at both ends."""
+    """Strip incomplete UTF-8 characters from both ends of ``data``."""
     start = 0
     while start < min(len(data), 3) and data[start] & 0xC0 == 0x80:
         start += 1
@@ -155,7 +157,7 @@ def _write(made: Path, folder: Path, contents: Iterator[bytes]) -> dict[str, int
 
 def _real(files: int, size: int, cache: Path, say: Callable[[str], None]) -> Iterator[bytes]:
     with (
-        stock(cache, say).path.open("rb") as file,
+        source_text(cache, say).path.open("rb") as file,
         mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as text,
     ):
         position = 0
@@ -169,7 +171,7 @@ def _real(files: int, size: int, cache: Path, say: Callable[[str], None]) -> Ite
 
 
 def blocks(kind: str, words: int) -> Iterator[bytes]:
-    """Yield blocks of generated text without end, with this number of distinct words."""
+    """Yield an endless stream of text blocks with a vocabulary of ``words`` words."""
     return zipf_words(SEED, words) if kind == ZIPF else equal_words(words)
 
 
@@ -187,17 +189,17 @@ def zipf_words(seed: int, words: int) -> Iterator[bytes]:
 
 
 def equal_words(words: int) -> Iterator[bytes]:
-    """Yield blocks with all words in turn, at most MOST_EQUAL.
+    """Yield text blocks that cycle through ``words`` distinct words (at most MAX_EQUAL).
 
-    Each word has EQUAL_BYTES, with the blank after it.
+    Each word takes EQUAL_BYTES bytes, including the trailing space.
     """
     ranks = itertools.cycle(range(words))
     while True:
-        block = (f"{n * SCRAMBLE % MOST_EQUAL:07x}" for n in itertools.islice(ranks, DRAWN))
+        block = (f"{n * SCRAMBLE % MAX_EQUAL:07x}" for n in itertools.islice(ranks, DRAWN))
         yield (" ".join(block) + "\n").encode()
 
 
-def _made(files: int, size: int, text: Iterator[bytes]) -> Iterator[bytes]:
+def _generated(files: int, size: int, text: Iterator[bytes]) -> Iterator[bytes]:
     buffer = b""
     for _ in range(files):
         while len(buffer) < size:

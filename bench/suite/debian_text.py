@@ -1,13 +1,13 @@
-"""Real text in quantity: the content of Debian's documentation packages, as one file.
+"""Build a large file of real text from Debian's documentation packages.
 
-Packages are downloaded and unpacked, not installed. Files are shuffled, so that any part of the
-text is as varied as the whole. Duplicates are left out, and files that are no text (with a NUL
-byte, or markup of programs).
+The packages are downloaded and unpacked, but not installed. Their files are shuffled so that any
+slice of the text is representative. Duplicates, binary files and assets such as JavaScript are
+skipped.
 
-Every byte sequence that is not UTF-8 becomes U+FFFD, and white space other than a newline becomes a
-blank. That changes no word, and lets every system use its fastest way to split: systems disagree
-about which characters are white space (U+00A0, U+0085, 0x0B, 0x1C to 0x1F). They also disagree
-about byte order marks and about accents behind their letters, so there are none.
+The text is normalized so that every system finds the same words using its fastest splitting method.
+Invalid UTF-8 is replaced with U+FFFD. All whitespace except newlines is replaced with spaces,
+because systems disagree about U+00A0, U+0085, 0x0B and 0x1C to 0x1F. For the same reason, byte
+order marks are removed and the text is converted to NFC.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from unicodedata import normalize
 
-#: Some of these depend on a package with the current version's documentation, which is also used.
+#: Some of these are metapackages, so their documentation dependencies are downloaded too.
 PACKAGES = (
     "linux-doc",
     "python3-doc",
@@ -40,20 +40,20 @@ PACKAGES = (
 )
 COMPRESSED = {".gz", ".dz"}
 NO_TEXT = {".js", ".css", ".svg", ".json", ".index", ".xml", ".dot", ".devhelp"}
-#: White space that is not a newline. Its kind makes no difference to words.
+#: Matches any whitespace except a newline.
 BLANKS = re.compile(r"[^\S\n]")
-#: Part of the cache's key. Increase it when this module makes another text.
+#: Part of the cache key. Increment it if you change the text that this module produces.
 VERSION = 2
 APT_SECONDS = 600
 
 
 class NoText(Exception):
-    """The text cannot be downloaded; the message says what to do."""
+    """The source text cannot be downloaded."""
 
 
 @dataclass(frozen=True)
 class TextSource:
-    """The text in ``path``: ``size`` in bytes, all distinct; ``packages`` as name=version."""
+    """A deduplicated text file, its size in bytes, and its source packages as name=version."""
 
     path: Path
     size: int
@@ -65,12 +65,12 @@ def recipe() -> str:
     return hashlib.sha256(json.dumps([VERSION, PACKAGES]).encode()).hexdigest()[:12]
 
 
-def stock(cache: Path, say: Callable[[str], None]) -> TextSource:
-    """Return the text, which is made if the cache does not have it. Raises NoText."""
+def source_text(cache: Path, say: Callable[[str], None]) -> TextSource:
+    """Return the source text, building it if it is not cached. Raises NoText on failure."""
     folder = cache / f"stock-{recipe()}"
     about = folder / "about.json"
     if not about.exists():
-        say(f"making the text from Debian packages: {', '.join(PACKAGES)}")
+        say(f"extracting text from Debian packages: {', '.join(PACKAGES)}")
         with tempfile.TemporaryDirectory(dir=cache, prefix="new-") as name:
             source = _make(Path(name), cache)
             (Path(name) / "about.json").write_text(json.dumps(asdict(source) | {"path": ""}))
@@ -87,7 +87,7 @@ def _make(target: Path, cache: Path) -> TextSource:
         for package in PACKAGES:
             unpacked = _unpack(package, Path(name))
             if unpacked is None:
-                raise NoText(f"{package} cannot be downloaded: run `apt-get update`")
+                raise NoText(f"Cannot download {package}. Run `apt-get update` and try again.")
             packages += unpacked[0]
             for path in unpacked[1]:
                 content = _text(path)
@@ -112,7 +112,7 @@ def _names(package: str) -> list[str]:
 def _unpack(package: str, folder: Path) -> tuple[list[str], list[Path]] | None:
     target = folder / package
     target.mkdir()
-    # apt downloads as its own user, who must be able to write there.
+    # apt downloads as an unprivileged user, which needs write access.
     folder.chmod(0o755)
     target.chmod(0o777)
     if _output("apt-get", "download", *_names(package), cwd=target) is None:
@@ -131,7 +131,7 @@ def _regular(paths: Iterator[Path]) -> list[Path]:
 
 
 def _text(path: Path) -> bytes:
-    """Return the file's text; b"" if it is no text."""
+    """Return a file's normalized text, or b"" if it is not a text file."""
     content, name = path.read_bytes(), path
     if path.suffix in COMPRESSED:
         try:
@@ -145,7 +145,7 @@ def _text(path: Path) -> bytes:
 
 
 def _output(*command: str, cwd: Path | None = None) -> str | None:
-    """Return the output of a command; None if the program is missing or fails."""
+    """Return a command's output, or None if the program is missing or fails."""
     if shutil.which(command[0]) is None:
         return None
     done = subprocess.run(

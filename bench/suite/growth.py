@@ -1,8 +1,8 @@
-"""Growth of a job's cost with files and with distinct words.
+"""Measure how a job's cost grows with the number of files and the number of distinct words.
 
-Each of the two sweeps varies one of them. Time and memory are from the same runs of the whole
-command. The sentences about a sweep are computed: they give the exponent b of cost = a x^b, between
-the two largest sizes, and fitted over all (least squares of the logarithms).
+There is one sweep for each variable. Time and memory are measured in the same end-to-end runs. The
+report gives the exponent b in cost = a * x^b, both between the two largest sizes and as a log-log
+least-squares fit across all sizes.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ from bench.suite.corpora import EQUAL, EQUAL_BYTES, Corpus, InsufficientSpace
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan, job, replicas
 
-#: The maximum of runs of each case. Two are enough, as sizes grow tenfold.
+#: Two runs per case are enough, because each size is ten times the previous one.
 MAX_RUNS = 2
 FILE_BYTES = 10 * MB
 FILES = tuple(10**n for n in range(6))
 DISTINCT = tuple(10**n for n in range(3, 8))
-#: The minimum of occurrences of each distinct word.
+#: The minimum number of times each distinct word must occur.
 TIMES_EACH = 5
 COSTS: tuple[tuple[str, Callable[[Row], list[int] | list[float]]], ...] = (
-    ("take {} times as long", lambda row: row.seconds),
-    ("need {} times the memory", lambda row: row.memory),
-    ("leave {} times as much in Redis", lambda row: row.redis),
+    ("takes {} times as long", lambda row: row.seconds),
+    ("uses {} times as much memory", lambda row: row.memory),
+    ("stores {} times as much data in Redis", lambda row: row.redis),
 )
 
 
 @dataclass(frozen=True)
 class Point:
-    """A position on the axis, and the size of its corpus.
+    """One point in a sweep, and the corpus it needs.
 
-    The corpus has ``files`` files of ``size`` bytes, with ``words`` distinct words; 0 for real
-    text.
+    The corpus has ``files`` files of ``size`` bytes each. ``words`` is the vocabulary size for
+    generated text, or 0 to use real text.
     """
 
     at: float
@@ -54,8 +54,14 @@ def growth(plan: Plan) -> list[Table]:
     with ExitStack() as stack:
         ends = {n: stack.enter_context(jobs.replicas(n, workers=2)) for n in (1, 3)}
         tables = [
-            _sweep(plan, f"{total // 10 / MB:g} MB in files", "files", ends, _files(plan)),
-            _sweep(plan, f"{total // 2 / MB:g} MB of words", "distinct words", ends, _words(plan)),
+            _sweep(plan, f"{total // 10 / MB:g} MB of real text", "files", ends, _files(plan)),
+            _sweep(
+                plan,
+                f"{total // 2 / MB:g} MB of generated text",
+                "distinct words",
+                ends,
+                _words(plan),
+            ),
         ]
     for table in tables:
         plan.notes += slopes(table)
@@ -68,22 +74,25 @@ def _files(plan: Plan) -> list[Point]:
 
 def _words(plan: Plan) -> list[Point]:
     half = plan.total // 2
-    file_bytes = min(FILE_BYTES, half) // EQUAL_BYTES * EQUAL_BYTES  # no word is cut
+    file_bytes = min(FILE_BYTES, half) // EQUAL_BYTES * EQUAL_BYTES  # Round down to whole words.
     return [Point(words, half // file_bytes, file_bytes, words) for words in DISTINCT]
 
 
 def text(plan: Plan, point: Point) -> Corpus:
-    """Return the point's corpus.
+    """Return the corpus for a point in a sweep.
 
-    Raises InsufficientSpace if the disk, the memory, or a text of this size is too small for it.
+    Raises InsufficientSpace if the corpus does not fit on disk or in memory, or is too small for
+    the requested vocabulary.
     """
     size = point.files * point.size
     minimum = point.words * EQUAL_BYTES * TIMES_EACH
     if size < minimum:
-        raise InsufficientSpace(f"they need {minimum / MB:,.0f} MB of text")
+        raise InsufficientSpace(f"This case needs at least {minimum / MB:,.0f} MB of text.")
     memory = psutil.virtual_memory().total
-    if size > memory / 2:  # a larger text would not stay in memory, and measure the disk
-        raise InsufficientSpace(f"{size:,} bytes of text, and {memory:,} of memory in all")
+    if size > memory / 2:  # If the text doesn't stay cached, we would be measuring the disk.
+        raise InsufficientSpace(
+            f"The corpus ({size:,} bytes) is too large to cache in {memory:,} bytes of memory."
+        )
     if point.words:
         return plan.corpus(point.files, point.size, EQUAL, point.words)
     return plan.corpus(point.files, point.size)
@@ -97,7 +106,7 @@ def _sweep(
         try:
             corpus = text(plan, point)
         except InsufficientSpace as reason:
-            plan.notes.append(f"Left out: {point.at:,.0f} {axis}: {reason}")
+            plan.notes.append(f"Skipped the case with {point.at:,.0f} {axis}. {reason}")
             plan.say(plan.notes[-1])
             continue
         cases += [
@@ -108,7 +117,7 @@ def _sweep(
 
 
 def slopes(table: Table) -> list[str]:
-    """Return a line for each system: its costs at the two largest sizes, and over all."""
+    """Describe how each system's costs grow, both between the two largest sizes and overall."""
     lines = []
     for system in dict.fromkeys(row.system for row in table.rows):
         rows = [row for row in table.rows if row.system == system and row.seconds]
@@ -120,7 +129,7 @@ def slopes(table: Table) -> list[str]:
                 f"{exponent(p):.2f}" for _, cost in COSTS if len(p := _points(rows, cost)) > 2
             ]
             ends = f"from {rows[0].at:,.0f} to {rows[-1].at:,.0f}"
-            line += f" Over all, {ends}, the exponents are {', '.join(exponents)}."
+            line += f" Over the full range {ends}, the exponents are {', '.join(exponents)}."
         lines.append(line)
     return lines
 
@@ -133,12 +142,12 @@ def step(axis: str, few: Row, many: Row) -> str:
         if len(points) == 2:
             ratio = points[1][1] / points[0][1]
             parts.append(f"{words.format(f'{ratio:.2f}')} (exponent {exponent(points):.2f})")
-    factor = f"{many.at / few.at:.3g} times the {axis}, from {few.at:,.0f} to {many.at:,.0f},"
-    return f"{factor} {', '.join(parts)}"
+    change = f"Going from {few.at:,.0f} to {many.at:,.0f} {axis} ({many.at / few.at:.3g}x)"
+    return f"{change}, the job {', '.join(parts)}"
 
 
 def exponent(points: list[tuple[float, float]]) -> float:
-    """Return the b of y = a x^b, fitted to these (x, y)."""
+    """Fit y = a * x^b to the (x, y) points and return the exponent b."""
     logs = [(math.log(x), math.log(y)) for x, y in points]
     return statistics.linear_regression(*zip(*logs, strict=True)).slope
 

@@ -1,4 +1,4 @@
-"""Time and memory of the judge of a register, from the file of a history to its verdict."""
+"""Measure the time and memory needed to load a register history and check it."""
 
 from __future__ import annotations
 
@@ -43,19 +43,21 @@ def histories(plan: Plan) -> list[Table]:
             Case(f"{prefix}{OURS}", partial(_judge, file, code, verdict))
             for prefix, code in plan.checkouts.items()
         ]
-        title = f"{length:,} operations of {clients} clients, {unanswered:,} unanswered"
+        title = f"{length:,} operations from {clients} clients, {unanswered:,} unanswered"
         tables.append(plan.measure(f"{title}, {values or 'unique'} values, {verdict}", cases))
     return tables
 
 
 def _judge(file: Path, code: Path, expected: str) -> RunResult:
-    """Judge a file with the code of a checkout."""
-    result, said = systems.whole([sys.executable, "-c", JUDGE, str(file)], memory=True, cwd=code)
+    """Check a history file using the checkout in ``code``."""
+    result, said = systems.time_command(
+        [sys.executable, "-c", JUDGE, str(file)], memory=True, cwd=code
+    )
     if result.error:
         return result
     verdict, seconds = said.splitlines()
     if verdict.startswith("unknown"):
         return RunResult(error=verdict)
     if not verdict.startswith(expected):
-        raise WrongResult(f"a history that is {expected} was judged {verdict}")
+        raise WrongResult(f"The history should be {expected}, but the checker returned: {verdict}")
     return replace(result, more={CPU: float(seconds)})

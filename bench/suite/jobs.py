@@ -1,11 +1,10 @@
-"""Runs of faultline itself: jobs on clusters made for the measurement, each on an empty Redis.
+"""Benchmark faultline jobs on dedicated clusters.
 
-A job leaves its results in Redis, and checkpoints write all of it. So between two jobs the programs
-are stopped, their data are removed, and `fab provision` starts the hosts again: each job has the
-same conditions as the first, with workers that run and wait.
+A job leaves its results in Redis, which would slow down later checkpoints. Between jobs, we
+therefore stop all programs, delete their data and run `fab provision` again, so that every job
+starts with an empty Redis and idle workers.
 
-A cluster belongs to a checkout, this one or an older one: `fab` runs there, and its hosts run that
-checkout's code.
+Each cluster uses `fab` and the host code from a single checkout, either this one or an older one.
 """
 
 from __future__ import annotations
@@ -23,11 +22,11 @@ from typing import Any
 import psutil
 
 from bench.harness import Bench, cluster, folder, processor_seconds
-from bench.memory import processes_naming, sample, tree
+from bench.memory import processes_matching, sample, tree
 from bench.peers.answer import TOP, answer
 from bench.suite.cases import CPU, IDLE, INVALID, VERIFY
 from bench.suite.corpora import Corpus
-from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, whole
+from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, time_command
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
 from provision.connect.hosts import Hosts, results_or_raise
@@ -35,12 +34,12 @@ from provision.host.supervisord.supervision import supervisorctl
 from provision.inventory.model import Host
 from provision.named_inventory import open_inventory
 
-#: The program in a checkout that reads a job's answer on a host.
+#: The script that reads a job's results on a host, relative to the cluster's checkout.
 READER = "bench/suite/published_counts.py"
-#: The program that waits on a host until the cluster is idle; this checkout's, for all clusters.
+#: The script that waits for a cluster to become idle. It always comes from this checkout.
 WAITER = Path(__file__).with_name("await_idle.py")
 COMPLETE = re.compile(r"^job (\S+): complete", re.MULTILINE)
-#: Maximum seconds for the start of all programs.
+#: How long to wait for all programs to start.
 START_SECONDS = 120
 STOP = "{control} stop all"
 EMPTY = "for d in jobs redis; do find {}/$d -mindepth 1 -delete 2>/dev/null || true; done"
@@ -48,7 +47,7 @@ COUNTED, PUBLISHED = "counted", "published"
 
 
 class Jobs:
-    """One cluster, and jobs on it."""
+    """Runs and measures jobs on a cluster."""
 
     def __init__(self, bench: Bench, idle: int) -> None:
         self._bench = bench
@@ -58,19 +57,19 @@ class Jobs:
         self._run_on_hosts(STOP)
 
     def reset(self) -> None:
-        """Bring the cluster to its state after provisioning: no job, nothing in Redis.
+        """Reset the cluster to a freshly provisioned state, with no jobs and an empty Redis.
 
-        All programs must be stopped before.
+        All programs must already be stopped.
         """
         self._run_on_hosts(f"{EMPTY}; {{control}} start all")
         self._bench.fab("provision")
-        # All hosts have the same per_host. Stop some workers to get the wanted total.
+        # Every host has the same number of workers, so stop some to reach the requested total.
         self._run_on_hosts("{control} stop workers:*", self._inventory.hosts[::-1][: self._idle])
         _await_start(self._processes()())
         self._fresh = True
 
     def _run_on_hosts(self, script: str, hosts: Iterable[Host] | None = None) -> None:
-        """Run a shell command on these hosts, or all, at once."""
+        """Run a shell command in parallel on the given hosts (default: all)."""
 
         def run(host: Host) -> None:
             folder = self._inventory.folder(host)
@@ -81,30 +80,30 @@ class Jobs:
             results_or_raise(opened.each(run, hosts))
 
     def count(self, corpus: Corpus, *words: str, memory: bool = False) -> RunResult:
-        """Count a corpus by `fab start-job --input ...` and these words.
+        """Time `fab start-job` on a corpus, passing ``words`` as extra arguments.
 
-        Seconds are those of the whole command. ``more`` has the seconds from the job's submission
-        until all replicas had every count and a driver had summed them up, and until all had
-        published.
+        The result's ``seconds`` covers the whole command. Its ``more`` contains two timings
+        measured from job submission: until all counts were replicated and summed, and until every
+        replica had published them.
         """
         command = ["start-job", "--input", corpus.pattern, *words]
-        return self._run(command, self._look, memory=memory)
+        return self._run(command, self._collect, memory=memory)
 
     def count_only(self, corpus: Corpus) -> RunResult:
-        """Measure the time and memory of `fab start-job`, and look at nothing but its exit code."""
+        """Measure the time and memory used by `fab start-job`, checking only its exit code."""
         return self._run(["start-job", "--input", corpus.pattern], lambda *_: None, memory=True)
 
     def count_until_idle(self, corpus: Corpus, *, verify: bool) -> RunResult:
-        """Count a corpus, and measure memory and processor time until the cluster is idle again.
+        """Count a corpus and keep measuring memory and CPU time until the cluster is idle.
 
-        ``more`` has the seconds from the command's start until then, the processor's seconds and,
-        with ``verify``, those of `fab verify` afterwards.
+        The result's ``more`` contains the total time until idle and the CPU time. If ``verify`` is
+        set, it also contains the time taken by `fab verify`.
         """
 
-        def look(result: RunResult, out: str) -> None:
+        def collect(result: RunResult, out: str) -> None:
             name = COMPLETE.search(out)
             more = self._await_idle(result, name[1]) if name else {}
-            self._look(result, out)
+            self._collect(result, out)
             if verify and not result.error:
                 began = time.perf_counter()
                 answer = json.loads(self._bench.fab("verify", "--json", check=False) or "{}")
@@ -113,10 +112,13 @@ class Jobs:
                 result.error = errors.get(answer.get("verdict"), f"fab verify: {answer}"[:SHOWN])
             result.more = more
 
-        return self._run(["start-job", "--input", corpus.pattern], look, memory=True)
+        return self._run(["start-job", "--input", corpus.pattern], collect, memory=True)
 
     def _await_idle(self, result: RunResult, name: str) -> dict[str, float]:
-        """Wait until the cluster is idle. Store memory and disk in ``result``; return seconds."""
+        """Wait for the cluster to become idle and return the elapsed time and CPU time.
+
+        This also records memory and disk usage in ``result``.
+        """
         began, used = time.perf_counter(), processor_seconds()
         with sample(self._processes()) as peak:
             waiter = float(self._python(WAITER, name, str(LIMIT_SECONDS)))
@@ -131,32 +133,32 @@ class Jobs:
         return more
 
     def map_reduce(self, corpus: Corpus, app: str, reduces: int) -> RunResult:
-        """Run an app by `fab map-reduce`. A relative path is one in the cluster's checkout."""
+        """Time `fab map-reduce` on a corpus. ``app`` may be relative to the cluster's checkout."""
         with folder() as made:
             output = made / "output"
             command = ["map-reduce", "--engine", "cluster", "--app", app, "--input", corpus.pattern]
             command += ["--output", str(output), "--reduces", str(reduces)]
 
-            def look(result: RunResult, _: str) -> None:
+            def collect(result: RunResult, _: str) -> None:
                 result.answer = result.answer if result.error else lines_digest(output)
 
-            return self._run(command, look)
+            return self._run(command, collect)
 
     def _run(
-        self, words: list[str], look: Callable[[RunResult, str], None], *, memory: bool = False
+        self, words: list[str], collect: Callable[[RunResult, str], None], *, memory: bool = False
     ) -> RunResult:
-        """Run `fab` with these words on an empty cluster; ``look`` completes the result."""
+        """Run a `fab` command on an empty cluster, then call ``collect`` to fill in the result."""
         try:
             if not self._fresh:
                 self.reset()
             self._fresh = False
-            result, out = whole(
+            result, out = time_command(
                 self._bench.command(*words),
                 memory=memory,
-                beside=self._processes(),
+                other_processes=self._processes(),
                 **self._bench.popen_options,
             )
-            look(result, out)
+            collect(result, out)
             return result
         except (RuntimeError, ConnectorError) as error:
             return RunResult(error=" ".join(str(error).split())[-SHOWN:])
@@ -164,16 +166,16 @@ class Jobs:
             # Checkpoints and compaction follow a job, and would slow down the next case.
             self._run_on_hosts(STOP)
 
-    def _look(self, result: RunResult, out: str) -> None:
-        """Read the replicas' state and the job's figures, and store them in ``result``."""
+    def _collect(self, result: RunResult, out: str) -> None:
+        """Check that the replicas have converged, and add the job's statistics to ``result``."""
         name = COMPLETE.search(out)
         if result.error or name is None:
-            result.error = result.error or f"the job is incomplete: {out[-SHOWN:]}"
+            result.error = result.error or f"The job did not complete: {out[-SHOWN:]}"
             return
         status = json.loads(self._bench.fab("status", "--json", check=False))
         replicas = status["replicas"].values()
         if not (status["converged"] and all(replica["published"] for replica in replicas)):
-            result.error = "the replicas differ"
+            result.error = "The replicas did not converge."
             return
         result.redis = sum(replica["redis"]["memory"] for replica in replicas)
         figures = json.loads(
@@ -187,8 +189,10 @@ class Jobs:
         return vars(answer(counts["distinct"], counts["total"], counts["top"]))
 
     def _python(self, program: Path, *arguments: str) -> str:
-        """Run a program on the first replica's host, with wc.json and these arguments. Return its
-        last line."""
+        """Run a Python script on the first replica's host and return its last line of output.
+
+        The script receives the path to wc.json, followed by ``arguments``.
+        """
         host = self._inventory.replicas[0]
         folder = self._inventory.folder(host)
         words = [f"{folder}/env/bin/python", "-c", program.read_text(), f"{folder}/etc/wc.json"]
@@ -200,12 +204,15 @@ class Jobs:
     def _processes(self) -> Callable[[], list[psutil.Process]]:
         """Return a function that lists each host's supervisord with all its descendants."""
         folders = [self._inventory.folder(host) for host in self._inventory.hosts]
-        supervisors = processes_naming(*(f"/supervisord -c {folder}/etc/" for folder in folders))
+        supervisors = processes_matching(*(f"/supervisord -c {folder}/etc/" for folder in folders))
         return lambda: [process for top in supervisors for process in tree(top.pid)]
 
 
 def _await_start(processes: list[psutil.Process]) -> None:
-    """Wait until each process has slept once: `fab provision` ends while they import modules."""
+    """Wait until every process has gone idle at least once.
+
+    This is needed because `fab provision` returns while they are still importing modules.
+    """
 
     def is_busy(process: psutil.Process) -> bool:
         with suppress(psutil.NoSuchProcess):
@@ -215,7 +222,10 @@ def _await_start(processes: list[psutil.Process]) -> None:
     deadline = time.monotonic() + START_SECONDS
     while processes := list(filter(is_busy, processes)):
         if time.monotonic() > deadline:
-            raise RuntimeError(f"{len(processes)} programs still start after {START_SECONDS} s")
+            raise RuntimeError(
+                f"Timed out after {START_SECONDS} s waiting for {len(processes)} of the programs "
+                "to start."
+            )
         time.sleep(0.1)
 
 
@@ -223,8 +233,8 @@ def _await_start(processes: list[psutil.Process]) -> None:
 def replicas(number: int, *, workers: int = 0, **options: Any) -> Iterator[Jobs]:
     """Yield a cluster of ``number`` hosts, each with a replica and a driver.
 
-    ``workers`` is their number in all, by default two on each host; surplus ones are stopped.
-    ``options`` are those of ``cluster``.
+    ``workers`` is the total number of workers to keep running (default: two per host). Other
+    options are passed to ``cluster``.
     """
     workers = workers or 2 * number
     per_host = -(-workers // number)

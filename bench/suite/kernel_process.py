@@ -1,12 +1,13 @@
-"""Count one file in memory, or fold its delta, and print the time as JSON.
+"""Time counting a file in memory, or merging its counts, and print the result as JSON.
 
     PYTHONPATH=CHECKOUT python bench/suite/kernel_process.py count|fold WHAT FILE [TOKENIZER]
 
-WHAT is c_kernel or python_kernel of that checkout, this one or an older one; `bytes` or `text`
-stand for a Counter of their split(). Everything is done twice, and the second time counts. In the
-first, memory is new to the process, and a virtual machine's host may have to provide it: a page of
-2 MiB took 1.4 ms then, and 0.2 ms otherwise, which says nothing about the kernel or the dictionary.
-Prints "seconds", "first", "entries" (of the delta), and the answer of bench/peers.
+WHAT is `c_kernel` or `python_kernel` to use a kernel from CHECKOUT, or `bytes` or `text` to use a
+Counter with bytes.split() or str.split().
+
+The work is done twice, and the first run is a warm-up. On a virtual machine, the first use of a 2
+MiB page can take 1.4 ms instead of 0.2 ms, which would distort the result. The output includes
+"seconds", "first" (the warm-up time), "entries" (distinct words) and "answer" (see bench/peers).
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ COLUMNS = (
 
 
 def tweets(data: bytes) -> bytes:
-    """Return a file of tweets with the words of a text, some 140 bytes each."""
+    """Convert text to a CSV file of tweets of about 140 bytes each."""
     words = data.decode(errors="ignore").replace('"', '""').split()
     rows = [" ".join(words[start : start + 20]) for start in range(0, len(words), 20)]
     lines = [",".join(COLUMNS)]
@@ -44,7 +45,10 @@ def tweets(data: bytes) -> bytes:
 
 
 def time_two_runs(work: Callable[[], Any]) -> tuple[dict[str, float], Any]:
-    """Return the seconds of both runs, and the second one's result. The first is freed."""
+    """Run ``work`` twice and return both timings and the second result.
+
+    The first result is freed before the second run starts.
+    """
     seconds = []
     for _ in range(2):
         result, began = None, time.perf_counter()

@@ -1,8 +1,8 @@
-"""The section on kernels: from bytes to a delta in one thread, and folding deltas.
+"""Benchmark single-threaded counting and merging.
 
-The compiled kernel, the plain one and a Counter count bytes in memory, in a process each
-(bench/suite/kernel_process.py). `wc -w` (in a UTF-8 locale), DuckDB and polars read the same bytes
-from a file, DuckDB and polars as whole processes with one thread.
+The C kernel, the Python kernel and Counter each count in-memory data in a separate process (see
+bench/suite/kernel_process.py). `wc -w` (in a UTF-8 locale), DuckDB and Polars read the same data
+from a file, and their times include process startup.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ KERNELS = {COMPILED: "c_kernel", PLAIN: "python_kernel"}
 COUNTERS = {COUNTER: "bytes", TEXT_COUNTER: "text"}
 FIRST = "just before"
 FOLDING = "folding"
-#: Peers that count a file here, with one thread.
+#: The peers included in this section. Each reads from a file and uses one thread.
 FROM_FILES = ("duckdb", "polars")
 PROCESS = Path(__file__).with_name("kernel_process.py")
 
@@ -52,7 +52,7 @@ def title(corpus: Corpus) -> str:
 
 
 def counting(plan: Plan, corpus: Corpus) -> list[Case]:
-    """Return cases on a corpus of one file."""
+    """Return the counting benchmarks for a single-file corpus."""
     calls = {
         name: lambda module=module, folder=folder: _process(folder, "count", module, corpus)
         for name, module, folder in kernels(plan)
@@ -68,9 +68,9 @@ def counting(plan: Plan, corpus: Corpus) -> list[Case]:
 
 
 def tokenizing(plan: Plan, corpus: Corpus) -> list[Case]:
-    """Return a case for each tokenizer on a corpus of one file.
+    """Return a benchmark for each tokenizer on a single-file corpus.
 
-    tweets-csv gets tweets made from that file.
+    For the tweets-csv tokenizer, the file is first converted to tweets.
     """
     return [
         Case(
@@ -89,7 +89,7 @@ def tokenizing(plan: Plan, corpus: Corpus) -> list[Case]:
 
 
 def folding(plan: Plan, corpus: Corpus, entries: int) -> list[Case]:
-    """Return cases that add one delta to a tally that already has all its words."""
+    """Return benchmarks that merge counts into a tally that already contains the same words."""
     return [
         Case(
             title,
@@ -102,9 +102,9 @@ def folding(plan: Plan, corpus: Corpus, entries: int) -> list[Case]:
 
 
 def folded(table: Table) -> list[str]:
-    """Return a line for each row with the nanoseconds an entry; ``at`` is the number of entries."""
+    """Format each row's merge time in nanoseconds per entry. ``row.at`` is the entry count."""
     return [
-        f"Folding, {row.system}: {row.median / row.at * 1e9:.0f} ns an entry "
+        f"Merging with {row.system}: {row.median / row.at * 1e9:.0f} ns per entry "
         f"({min(row.seconds) / row.at * 1e9:.0f} to {max(row.seconds) / row.at * 1e9:.0f}), "
         f"{row.at:,.0f} entries"
         for row in table.rows
@@ -129,8 +129,7 @@ def _process(folder: Path, verb: str, kind: str, corpus: Corpus, tokenizer: str 
 
 
 def _wc(corpus: Corpus) -> RunResult:
-    """Count with `wc -w`, whose total is a little lower: it skips words without a printable
-    character."""
+    """Time `wc -w`. Its total is slightly lower because it skips entirely unprintable words."""
     command = ["wc", "-w", str(corpus.paths()[0])]
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     began = time.perf_counter()

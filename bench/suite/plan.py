@@ -1,4 +1,4 @@
-"""The settings of a run of bench/run, and functions that make cases from them."""
+"""Settings for bench/run, and helpers for creating benchmark cases."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ MB = 1_000_000
 
 @dataclass
 class Plan:
-    """The settings of a run. ``total`` is in bytes; ``before`` is an older checkout, or None."""
+    """The settings for a benchmark run.
+
+    ``total`` is the input size in bytes, and ``before`` is an optional older checkout to compare
+    against.
+    """
 
     total: int
     runs: int
@@ -29,7 +33,7 @@ class Plan:
     before: Path | None = None
     slow_seconds: float = SLOW_SECONDS
     notes: list[str] = field(default_factory=list)
-    #: What is open until the section ends.
+    #: Resources to clean up at the end of the section.
     opened: ExitStack = field(default_factory=ExitStack)
 
     def corpus(self, files: int, size: int, kind: str = REAL, words: int = 0) -> Corpus:
@@ -39,11 +43,11 @@ class Plan:
 
     @property
     def checkouts(self) -> dict[str, Path]:
-        """The compared checkouts by the prefixes of their systems' names."""
+        """The checkouts to compare, keyed by the name prefix used in their results."""
         return {"": REPOSITORY, **({BEFORE: self.before} if self.before else {})}
 
     def clusters(self, hosts: int) -> dict[str, Jobs]:
-        """Provision a cluster of each compared checkout, with the default workers."""
+        """Provision one cluster per checkout, with the default number of workers."""
         return {
             prefix: self.opened.enter_context(jobs.replicas(hosts, folder=code))
             for prefix, code in self.checkouts.items()
@@ -56,7 +60,7 @@ class Plan:
 
 
 def replicas(number: int) -> str:
-    """Return faultline's name in tables, with this number of replicas."""
+    """Return a table label such as "faultline, 3 replicas"."""
     return f"{OURS}, {number} replica{'' if number == 1 else 's'}"
 
 
@@ -67,7 +71,7 @@ def peer(peer: Peer, text: Corpus) -> Case:
 def job(
     system: str, cluster: Jobs, text: Corpus, *words: str, at: float = 0, memory: bool = False
 ) -> Case:
-    """Return the case of `fab start-job` with --input and these words."""
+    """Return a case that runs `fab start-job` on ``text``, with ``words`` as extra arguments."""
     return Case(
         system, lambda: cluster.count(text, *words, memory=memory), text.size, text.files, at
     )

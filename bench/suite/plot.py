@@ -1,4 +1,4 @@
-"""Draw the section scale as SVG: time against the size of the text, and against hosts."""
+"""Plot run time against input size and host count for the scale benchmark, as an SVG file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from matplotlib.ticker import LogLocator, NullLocator
 
 from bench.suite.cases import IDLE, Section, Table
 
-#: Text stays text, and the same figures give the same bytes.
+#: Keep labels as text rather than paths, and make the output reproducible.
 STYLE = {"svg.fonttype": "none", "svg.hashsalt": "faultline", "font.size": 9}
 
 
@@ -33,7 +33,7 @@ def draw(section: Section, path: Path) -> None:
 
 
 def _lines(axes: Axes, table: Table, systems: list[str]) -> None:
-    """Draw each system's median times and, dashed, its times until the cluster is idle."""
+    """Plot each system's median run time, with a dashed line for the time until it is idle."""
     for number, system in enumerate(systems):
         rows = [row for row in table.rows if row.system == system and row.seconds and not row.error]
         at, style = [row.at for row in rows], {"color": f"C{number}", "markersize": 4}

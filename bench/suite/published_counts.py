@@ -1,8 +1,8 @@
-"""Print what a job published on this host's replica, in the form of the peers' answers.
+"""Print a summary of a job's results on the local replica, for comparison with other systems.
 
-It runs on a host, whose Python gets this program as text, with these arguments: wc.json, the job,
-the number of top words. It prints one line of JSON: distinct words and the total of the merged
-counts, and the top [word, count] pairs of the publication, in ZREVRANGE's order.
+This script runs on a host via `python -c`. Its arguments are the path to wc.json, the job name and
+the number of top words. It prints one line of JSON with the number of distinct words, the total
+word count, and the top published [word, count] pairs in ZREVRANGE order.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def main() -> None:
     view.refresh(store)
     top = store.published_top(int(maximum))
     distinct, total = len(view.tally), view.tally.total
-    if not distinct:  # the job's workers added to the sorted set itself
+    if not distinct:  # The workers wrote directly to the sorted set.
         counts = [count for _, count in store.published()]
         distinct, total = len(counts), sum(counts)
     print(json.dumps({"distinct": distinct, "total": total, "top": top}))

@@ -11,58 +11,65 @@ from bench.suite.kernels import FIRST
 from bench.suite.systems import ALL
 
 KERNEL = ALL["kernel"].title
-TYPED = (
-    "Whole commands as typed, from their start to their end. Each host of faultline has two "
-    "workers; other systems have two processes or threads."
+DEFAULT_INTRODUCTION = (
+    "Each command is timed from start to finish. faultline uses two workers per host, and the "
+    "other systems use two processes or threads."
 )
 INTRODUCTION = {
-    "histories": "One process, from its start: it reads the history of a simulated register from a "
-    "file, and judges it. An invalid history has one stale read.",
-    "kernel": "One thread, from bytes in memory to a delta, in a process each, and a Counter of "
-    "bytes or of text in memory; `wc -w` (UTF-8 locale), DuckDB and polars from a file, the last "
-    "two as whole processes with one thread. What is in memory is counted twice, and the second "
-    "time is taken: before the first, a virtual machine's host may have to find free memory.",
-    "growth": "The whole command as it is typed, over more of one thing at a time, two workers in "
-    "all; and in the same runs the greatest sum of the memory of all processes (PSS, of the "
-    "command, supervisord, Redis, drivers and workers; sampled for a twentieth of the time at "
-    "most), and what all Redis servers together held once it had ended. The distinct "
-    "words are made, of 7 characters and all equally frequent: the hardest there is, as no word is "
-    "met again soon.",
-    "scale": f"{TYPED} The inventory is the default, but with `compact_after = 0`. All files are "
-    "hard links to the 100 files of one real text, which is in the page cache: the largest corpus "
-    "has each file ten times, and no new word. A cluster is idle when every replica has folded all "
-    "its deltas into bases, and has saved all changes. Until then count: the seconds from the "
-    "command's start, the processor seconds of the whole machine without the benchmark's own, and "
-    "the greatest sum of the memory of all processes (PSS, sampled with a twentieth of a core at "
-    "most). Then follow the size of all hosts' folders, and `fab verify`. Only a job's first run "
-    "goes on after its command.",
+    "histories": "A single process reads a simulated register history from a file and checks it. "
+    "Times include process startup. The invalid history contains one stale read.",
+    "kernel": "All cases use a single thread. The kernels and Counter each count in-memory data in "
+    "a separate process, after a warm-up run that gives a virtual machine time to allocate "
+    "memory. `wc -w` (in a UTF-8 locale), DuckDB and Polars read from a file, and their times "
+    "include process startup.",
+    "growth": "Each table varies one parameter and times the whole command, with two workers in "
+    "total. Memory is the peak combined PSS of the command, supervisord, Redis, drivers and "
+    "workers, sampled during the same runs using at most 5% of a core. Redis usage is the total "
+    "across all servers after the job. Generated words are 7 characters long and equally "
+    "frequent, which is the worst case because repeats are as far apart as possible.",
+    "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
+    "`compact_after = 0`. All inputs are hard links to 100 files of real text in the page cache, "
+    "so the largest corpus repeats each file ten times and adds no new words. On each job's first "
+    "run, measurement continues until the cluster is idle, meaning that every replica has "
+    "compacted and saved its data. CPU time covers the whole machine except the benchmark script. "
+    "Memory is the peak combined PSS of all processes, sampled using at most 5% of a core. Disk "
+    "usage across all hosts and the time for `fab verify` are measured afterwards.",
+}
+#: Column headings for the additional timings.
+TIMINGS = {
+    FIRST: "warm-up (s)",
+    COUNTED: "until counted (s)",
+    PUBLISHED: "until published (s)",
+    IDLE: "until idle (s)",
+    CPU: "CPU (s)",
+    VERIFY: "verify (s)",
 }
 
 
 def heading(section: Section) -> str:
     before, after = section.load
     return (
-        f"`bench/run --only {section.name}`, {section.machine}; load average {before} before and "
-        f"{after} after; runs in turn: {section.runs} (fewer of what takes more than "
-        f"{section.slow_seconds:g} s)."
+        f"Measured with `bench/run --only {section.name}` ({section.machine}). The load average "
+        f"was {before} at the start and {after} at the end. Interleaved runs per case: "
+        f"{section.runs} (fewer for cases that take over {section.slow_seconds:g} s)."
     )
 
 
 def markdown(section: Section) -> str:
-    parts = [INTRODUCTION.get(section.name, TYPED), heading(section)]
+    parts = [INTRODUCTION.get(section.name, DEFAULT_INTRODUCTION), heading(section)]
     for table in section.tables:
         parts += [f"**{table.title}**", rows(table)]
     parts += ["\n".join(f"- {note}" for note in section.notes)] if section.notes else []
     answers = any(row.answer for table in section.tables for row in table.rows)
     if section.wrong:
-        parts.append("**Answers differ:** " + "; ".join(section.wrong))
+        parts.append("**The results do not match.** " + " ".join(section.wrong))
     elif answers:
-        parts.append("All answers that are compared are the same.")
+        parts.append("All checked results match.")
     return "\n\n".join(parts)
 
 
 def rows(table: Table) -> str:
-    """Return a table's rows, with only the columns for which some row has a value."""
+    """Format a table as Markdown, omitting empty columns."""
     lines = [_cells(row, table) for row in table.rows]
     names = [name for name in max(lines, key=len) if any(line.get(name) for line in lines)]
     return _markdown(names, [[line.get(name) or "-" for name in names] for line in lines])
@@ -75,24 +82,27 @@ def _cells(row: Row, table: Table) -> dict[str, str]:
         "runs": str(len(row.seconds)),
     }
     if row.error or not row.seconds:
-        return cells | {"median s": f"failed: {row.error}".replace("|", "/")}
+        return cells | {"median (s)": f"failed: {row.error}".replace("|", "/")}
     return cells | {
-        "median s": _shown(row.median),
+        "median (s)": _shown(row.median),
         "min to max": f"{_shown(min(row.seconds))} to {_shown(max(row.seconds))}",
         "ratio": _ratio(row, table),
         "MB/s": f"{row.size / 1e6 / row.median:.1f}" if row.size else "",
         **{
-            f"s, {name}": _spread(row.more[name]) if name in row.more else ""
-            for name in (FIRST, COUNTED, PUBLISHED, IDLE, CPU, VERIFY)
+            label: _spread(row.more[name]) if name in row.more else ""
+            for name, label in TIMINGS.items()
         },
-        "memory, MB": f"{max(row.memory) / 1e6:,.0f}" if row.memory else "",
-        "Redis after, MB": f"{max(row.redis) / 1e6:,.0f}" if row.memory and row.redis else "",
-        "disk, MB": f"{max(row.disk) / 1e6:,.0f}" if row.disk else "",
+        "memory (MB)": f"{max(row.memory) / 1e6:,.0f}" if row.memory else "",
+        "Redis (MB)": f"{max(row.redis) / 1e6:,.0f}" if row.memory and row.redis else "",
+        "disk (MB)": f"{max(row.disk) / 1e6:,.0f}" if row.disk else "",
     }
 
 
 def _ratio(row: Row, table: Table) -> str:
-    """Compare a row with the table's base, or an older checkout's with the same one of this."""
+    """Format a row's time relative to the table's baseline.
+
+    Rows from an older checkout are compared with the same case in this checkout instead.
+    """
     system = row.system.removeprefix(BEFORE) if row.system.startswith(BEFORE) else table.base
     for base in table.rows:
         if (base.system, base.at) == (system, row.at) and base.seconds and not base.error:
@@ -103,10 +113,10 @@ def _ratio(row: Row, table: Table) -> str:
 
 
 def summary(tables: Iterable[Table]) -> str:
-    """Return a line for each work of faultline, beside the fastest other system.
+    """Format a table that compares faultline with the fastest other system on each workload.
 
-    An older checkout has a line of its own. The kernel of faultline in other processes is no other
-    system.
+    An older checkout gets a separate row. The peer that runs faultline's own kernel in a process
+    pool is excluded.
     """
     lines = []
     for table in tables:
@@ -126,7 +136,7 @@ def summary(tables: Iterable[Table]) -> str:
                 ]
                 for other in beside
             ] or [[*work, "", ""]]
-    return _markdown(["work", "faultline, s", "beside it", "times as fast"], lines)
+    return _markdown(["workload", "faultline (s)", "compared with", "speedup"], lines)
 
 
 def _markdown(head: list[str], lines: list[list[str]]) -> str:

@@ -1,7 +1,7 @@
-"""The cost of a job with ten and a hundred times the text, and on more hosts.
+"""Measure how a job scales with the input size and the number of hosts.
 
-All corpora are hard links to the files of one text. Only one cluster exists at a time, and its
-programs are stopped while a peer runs.
+Every corpus consists of hard links to the same set of files. Only one cluster exists at a time, and
+it is stopped while other systems are being measured.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan
 from bench.suite.systems import Peer, RunResult
 
-#: The peers unless --peers names others.
+#: The default for --peers in this section.
 PEERS = ["duckdb", "kernel"]
-#: The number of files in the text, in the corpus of each size, and in that of all numbers of hosts.
+#: File counts for the source text, for each step of the size sweep, and for the host sweep.
 TEXT_FILES, SIZE_FILES, HOSTS_FILES = 100, (10, 100, 1000), 30
 HOSTS = (3, 6, 12)
-#: The maximum of runs of each case, and the seconds from which a case is slow. They keep the
-#: section short: a job's run takes much longer than its command.
+#: The maximum number of runs per case, and the threshold for a slow case. Both are low to save
+#: time, because each run takes much longer than the command being measured.
 MAX_RUNS, SLOW_SECONDS = 3, 15.0
-#: The only setting that differs from the default: compaction does not wait after a job.
+#: Compact as soon as a job finishes. All other settings are the defaults.
 REDIS = {"compact_after": 0}
 
 
@@ -36,8 +36,8 @@ def scale(plan: Plan) -> list[Table]:
         corpora.linked(text, files, plan.opened.enter_context(folder()))
         for files in (*SIZE_FILES, HOSTS_FILES)
     )
-    sizes = Table("more text, on 3 hosts", [], "MB of text", OURS)
-    hosts = Table(f"more hosts, {small.size / MB:,.0f} MB of text", [], "hosts")
+    sizes = Table("scaling the input (3 hosts)", [], "MB of text", OURS)
+    hosts = Table(f"scaling the cluster ({small.size / MB:,.0f} MB)", [], "hosts")
     for prefix, code in plan.checkouts.items():
         system, peers = f"{prefix}{OURS}", [] if prefix else plan.peers.values()
         for number in HOSTS:
@@ -47,7 +47,9 @@ def scale(plan: Plan) -> list[Table]:
                     _measure(plan, sizes, [ours, *(_peer(peer, one) for peer in peers)])
                 _measure(plan, hosts, [_job(system, cluster, small, number, verify=False)])
     totals = {row.at: row.answer["total"] for row in sizes.rows if row.answer}
-    plan.notes += [f"{at:,.0f} MB have {total:,} words" for at, total in totals.items()]
+    plan.notes += [
+        f"The {at:,.0f} MB corpus contains {total:,} words." for at, total in totals.items()
+    ]
     return [sizes, hosts]
 
 
@@ -58,7 +60,7 @@ def _measure(plan: Plan, table: Table, cases: list[Case]) -> None:
 
 
 def _job(system: str, cluster: Jobs, text: Corpus, at: float, *, verify: bool) -> Case:
-    """Return the case of a job. Only its first run goes on after the command."""
+    """Return a case that runs a job. Only the first run waits for the cluster to become idle."""
 
     def runs() -> Iterator[RunResult]:
         yield cluster.count_until_idle(text, verify=verify)

@@ -1,6 +1,6 @@
-"""The sections of bench/run: their cases and corpora.
+"""Define the cases and corpora for each section of bench/run.
 
-All sizes follow from the total of the section counting, so a small total makes all of them small.
+Input sizes are derived from --megabytes, so lowering it shrinks every section.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan, job, peer, replicas
 from bench.suite.systems import ALL, RunResult
 
-#: The systems that run map-reduce apps, by their names in --peers.
+#: The systems that can run map-reduce apps, keyed by their name in --peers.
 MAP_REDUCE = {"counter": "multiprocessing", "dask": "Dask bag", "spark": "PySpark, RDD"}
-#: The options of jobs that publish all words, whatever the default is.
+#: Options that make a job publish every word, regardless of the default.
 PUBLISH_ALL = ("--publish", "all")
-#: The size of the file that short commands count, in bytes.
+#: The input size for the commands section, in bytes.
 SMALL = 50_000
-#: The limit of a task's address space in the section sort, in bytes.
+#: The address space limit for each task in the sort section, in bytes.
 LIMIT = 500 * MB
 
 
@@ -47,7 +47,9 @@ def counting(plan: Plan) -> list[Table]:
     cases += [peer(system, text) for system in plan.peers.values()]
     table = plan.measure(f"count {_size(text)}", cases, replicas(3))
     words = next((row.answer["distinct"] for row in table.rows if row.answer), 0)
-    plan.notes.append(f"{text.distinct / MB:.0f} MB are distinct text, with {words:,} words")
+    plan.notes.append(
+        f"The corpus has {text.distinct / MB:.0f} MB of unique text and {words:,} distinct words."
+    )
     return [table]
 
 
@@ -76,7 +78,7 @@ def sort(plan: Plan) -> list[Table]:
     limit = f"import resource\n\nresource.setrlimit(resource.RLIMIT_AS, ({LIMIT}, {LIMIT}))\n"
     app.write_text(f"{(REPOSITORY / 'apps' / 'sort.py').read_text()}\n{limit}")
     peers = {"GNU sort": partial(systems.gnu_sort, text, 2 * LIMIT)}
-    title = f"sort with {LIMIT // MB} MB of memory for a task"
+    title = f"sort with {LIMIT // MB} MB of memory per task"
     return [_lines(plan, title, text, plan.clusters(3), str(app), peers, 8)]
 
 
@@ -89,7 +91,7 @@ def _lines(
     peers: dict[str, Callable[[], RunResult]],
     reduces: int = 4,
 ) -> Table:
-    """Compare a map-reduce app on clusters with peers that write the same lines."""
+    """Benchmark a map-reduce app against other systems that produce the same output."""
     calls = {
         f"{prefix}{OURS}": partial(cluster.map_reduce, text, app, reduces)
         for prefix, cluster in clusters.items()
@@ -100,7 +102,7 @@ def _lines(
 
 def publishing(plan: Plan) -> list[Table]:
     words = plan.total // 200
-    file_bytes = plan.total // 100 // EQUAL_BYTES * EQUAL_BYTES  # no word is cut
+    file_bytes = plan.total // 100 // EQUAL_BYTES * EQUAL_BYTES  # Round down to whole words.
     text = plan.corpus(20, file_bytes, EQUAL, words)
     cases = [
         job(f"{prefix}{OURS}", cluster, text, *PUBLISH_ALL)
@@ -121,14 +123,14 @@ def commands(plan: Plan) -> list[Table]:
     cases = [
         Case(
             f"{prefix}{OURS}, `fab {words[0]}`",
-            lambda bench=bench, words=words: systems.whole(
+            lambda bench=bench, words=words: systems.time_command(
                 bench.command(*words), **bench.popen_options
             )[0],
         )
         for words in (["-l"], ["status"], ["top"], start)
         for prefix, bench in benches.items()
     ]
-    return [plan.measure(f"a file of {SMALL // 1000} kB", cases)]
+    return [plan.measure(f"one {SMALL // 1000} kB file", cases)]
 
 
 def kernel(plan: Plan) -> list[Table]:
@@ -147,7 +149,7 @@ def kernel(plan: Plan) -> list[Table]:
     return tables
 
 
-#: Whole commands as typed.
+#: The sections that time complete commands, as a user would run them.
 END_TO_END: dict[str, Callable[[Plan], list[Table]]] = {
     "counting": counting,
     "map-reduce": map_reduce,
@@ -166,7 +168,7 @@ SECTIONS = {
 
 
 def run(name: str, plan: Plan) -> Section:
-    """Measure one section. It may change the plan."""
+    """Run one benchmark section. The section may modify ``plan``."""
     plan.notes = []
     before = load_average()
     with ExitStack() as plan.opened:
@@ -175,15 +177,15 @@ def run(name: str, plan: Plan) -> Section:
     if absent and name == "counting":
         plan.notes.append(f"Not measured: {', '.join(ALL[name].title for name in absent)}")
     if any(row.system.startswith(BEFORE) for table in tables for row in table.rows):
-        plan.notes.append(f"{BEFORE}the code of {commit(plan.before)}")
+        plan.notes.append(f'Rows marked "before" use the code from {commit(plan.before)}.')
     wrong = disagreements(tables)
     load, slow = [before, load_average()], plan.slow_seconds
     return Section(name, plan.runs, tables, plan.notes, load, wrong=wrong, slow_seconds=slow)
 
 
 def commit(folder: Path | None) -> str:
-    """Return a checkout's commit and its date, from git; without git, the folder."""
-    command = ["git", "log", "-1", "--format=commit %h of %cs"]
+    """Return a checkout's commit hash and date, or its path if it is not a Git repository."""
+    command = ["git", "log", "-1", "--format=commit %h (%cs)"]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     return done.stdout.strip() or str(folder)
 

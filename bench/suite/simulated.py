@@ -1,4 +1,4 @@
-"""Histories of a simulated register, for the judge's benchmark and tests."""
+"""Generate simulated register histories for benchmarking and testing the checker."""
 
 from __future__ import annotations
 
@@ -8,17 +8,18 @@ from collections.abc import Iterator
 
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 
-#: The mean of seconds from an operation's begin to its effect, and from there to its end.
+#: The mean one-way latency between a client and the register, in seconds.
 LATENCY = 0.002
 
 
 def history(
     length: int, clients: int, unanswered: int = 0, values: int = 0, seed: int = 1
 ) -> list[Operation]:
-    """Return a linearizable history: half reads, a quarter each writes and swaps.
+    """Generate a linearizable history of 50% reads, 25% writes and 25% compare-and-swaps.
 
-    ``values`` is the number of different values; with 0 each change has its own. Half of the
-    ``unanswered`` changes have an effect.
+    ``values`` is the number of distinct values, or 0 to give every update a unique value.
+    ``unanswered`` is the number of updates that get no response. About half of them still take
+    effect.
     """
     chance = random.Random(seed)
     operations = [one for _, one in sorted(_calls(length, clients, chance), key=lambda c: c[0])]
@@ -44,7 +45,7 @@ def history(
 
 
 def make_stale(operations: list[Operation]) -> Operation:
-    """Let a late read return the value of an early one, and return it."""
+    """Make a read near the end of the history return a stale value, and return that operation."""
     reads = [one for one in operations if one.kind == "read"]
     early, late = reads[len(reads) // 10], reads[len(reads) * 9 // 10]
     late.value = early.value
@@ -52,7 +53,10 @@ def make_stale(operations: list[Operation]) -> Operation:
 
 
 def _calls(length: int, clients: int, chance: random.Random) -> Iterator[tuple[float, Operation]]:
-    """Yield operations without values, each after the time of its effect. No client ever rests."""
+    """Yield (effect time, operation) pairs for clients that send requests back to back.
+
+    The caller fills in each operation's value.
+    """
     free = [(1.8e9, f"client-{number}") for number in range(clients)]
     for _ in range(length):
         began, client = heapq.heappop(free)

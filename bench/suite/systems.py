@@ -1,7 +1,6 @@
-"""The compared systems, as processes: their requirements, and how to run and time one.
+"""Run and time the systems that faultline is compared against.
 
-For all systems alike, the time is that of the whole process from start to end, with the
-interpreter's start and imports.
+Every system is timed from process start to exit, including interpreter startup and imports.
 """
 
 from __future__ import annotations
@@ -35,8 +34,11 @@ SHOWN = 160
 
 @dataclass(frozen=True)
 class Peer:
-    """A system to compare with. ``script`` is in bench/peers; it needs ``module`` and
-    ``program``."""
+    """A system to compare against.
+
+    ``script`` is its entry point in bench/peers. ``module`` and ``program`` are the Python module
+    and executable that it requires, if any.
+    """
 
     title: str
     script: str
@@ -44,13 +46,13 @@ class Peer:
     program: str = ""
 
     def missing(self) -> str:
-        """Return the missing requirement; "" if there is none."""
+        """Return the name of a missing requirement, or an empty string if there is none."""
         if self.module and importlib.util.find_spec(self.module) is None:
             return self.module
         return self.program if self.program and shutil.which(self.program) is None else ""
 
 
-#: The systems by their names in --peers.
+#: All systems, keyed by their name in --peers.
 ALL = {
     "labs": Peer("labs' way: ZINCRBY per word", "labs_redis", program="redis-server"),
     "counter": Peer("multiprocessing + Counter", "pool_counter"),
@@ -65,11 +67,13 @@ PLAIN = Peer("plain script, one process", "plain_script")
 
 @dataclass
 class RunResult:
-    """One run. ``memory`` is the peak of all processes, in bytes; ``error`` is why it failed.
+    """The measurements from a single run.
 
-    ``redis`` has the bytes that the Redis servers kept afterwards, ``disk`` those in the hosts'
-    folders; 0 if not measured. ``more`` has other measured seconds, by name. ``size`` is the number
-    of counted bytes, 0 for exactly the corpus.
+    - ``memory``: the peak combined memory use of all processes, in bytes.
+    - ``redis``, ``disk``: the bytes left in Redis and on the hosts' disks, or 0 if not measured.
+    - ``size``: the number of bytes counted, or 0 if it equals the corpus size.
+    - ``error``: the error message, if the run failed.
+    - ``more``: additional timings in seconds, keyed by name.
     """
 
     seconds: float = 0.0
@@ -84,53 +88,56 @@ class RunResult:
 
 
 def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
-    """Return the peers of these names that can run, and a line for each that cannot."""
+    """Return the requested peers that are installed, and a warning for each one that is not."""
     available, lines = {}, []
     for name in names:
         missing = ALL[name].missing()
         if not missing:
             available[name] = ALL[name]
         elif missing == "wc.counts._kernel":
-            lines.append(f"{name}: not built: .venv/bin/python -m provision.build.extension")
+            lines.append(
+                f"Skipping {name} because the C extension has not been built. "
+                "Run `.venv/bin/python -m provision.build.extension` to build it."
+            )
         elif missing == ALL[name].module:
-            lines.append(f"{name}: {missing} is missing: {INSTALL}")
+            lines.append(f"Skipping {name} because {missing} is not installed. Run `{INSTALL}`.")
         else:
-            lines.append(f"{name}: the program {missing} is missing: install it")
+            lines.append(f"Skipping {name} because {missing} is not installed.")
     return available, lines
 
 
 def run(peer: Peer, corpus: Corpus, workers: int = 2, *, memory: bool = False) -> RunResult:
-    """Run a peer on a corpus. A failure is stored in the result, so that others continue."""
+    """Run a peer on a corpus. Failures are recorded in the result rather than raised."""
     command = [sys.executable, str(PEERS / f"{peer.script}.py"), "--workers", str(workers)]
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-    result, out = whole([*command, f"@{corpus.listing}"], memory=memory, env=environment)
+    result, out = time_command([*command, f"@{corpus.listing}"], memory=memory, env=environment)
     if not result.error:
         result.answer = json.loads(out.splitlines()[-1])
     return result
 
 
 def map_reduce(system: str, app: str, corpus: Corpus) -> RunResult:
-    """Run an app by bench/peers/map_reduce.py, on one of its systems."""
+    """Run a map-reduce app on another system, using bench/peers/map_reduce.py."""
     program = str(PEERS / "map_reduce.py")
     return _write([sys.executable, program, system, "--app", app, f"@{corpus.listing}"])
 
 
 def gnu_sort(corpus: Corpus, memory: int) -> RunResult:
-    """Sort all lines by their bytes, with this many bytes of memory."""
+    """Time GNU sort on a corpus, sorting in byte order with a buffer of ``memory`` bytes."""
     sort = ["env", "LC_ALL=C", "sort", "--parallel", "2", "-S", f"{memory}b", "-T", "/var/tmp"]
     return _write([*sort, *map(str, corpus.paths())])
 
 
 def _write(command: list[str]) -> RunResult:
-    """Run a command that writes lines to the file named by --output."""
+    """Time a command that accepts --output, and hash the lines it writes."""
     with folder() as made:
-        result, _ = whole([*command, "--output", str(made / "part-0")])
+        result, _ = time_command([*command, "--output", str(made / "part-0")])
         result.answer = {} if result.error else lines_digest(made)
     return result
 
 
 def lines_digest(output: Path) -> dict[str, Any]:
-    """Return a hash of all lines in the folder's files part-*, in any order."""
+    """Return an order-independent hash of all lines in a directory's part-* files."""
     script = f"sort -S 1G --parallel 2 -T {output} {output}/part-* | sha256sum"
     done = subprocess.run(
         ["bash", "-o", "pipefail", "-c", script],
@@ -142,16 +149,17 @@ def lines_digest(output: Path) -> dict[str, Any]:
     return {"lines": done.stdout.split()[0]}
 
 
-def whole(
+def time_command(
     command: list[str],
     *,
     memory: bool = False,
-    beside: Callable[[], list[psutil.Process]] = list,
+    other_processes: Callable[[], list[psutil.Process]] = list,
     **options: Any,
 ) -> tuple[RunResult, str]:
-    """Run a command with these options of Popen; return its result and its standard output.
+    """Time a command and return the measurements and its standard output.
 
-    ``memory`` measures the command's processes, and those that ``beside`` returns, which serve it.
+    If ``memory`` is set, also measure the memory used by its process tree and by any supporting
+    processes that ``other_processes`` returns. Remaining options are passed to Popen.
     """
     began, used = time.perf_counter(), processor_seconds()
     process = subprocess.Popen(
@@ -165,22 +173,22 @@ def whole(
     peak = Peak()
     try:
         if memory:
-            with sample(lambda: tree(process.pid) + beside()) as peak:
+            with sample(lambda: tree(process.pid) + other_processes()) as peak:
                 out, err = process.communicate(timeout=LIMIT_SECONDS)
         else:
             out, err = process.communicate(timeout=LIMIT_SECONDS)
     except subprocess.TimeoutExpired:
-        out, err = "", f"not done after {LIMIT_SECONDS:g} s"
+        out, err = "", f"Timed out after {LIMIT_SECONDS:g} s."
     finally:
         seconds = time.perf_counter() - began
-        _end(process)
+        _kill_tree(process)
     if process.returncode != 0:
-        return RunResult(seconds, error=" ".join(err.split())[-SHOWN:] or "no answer"), out
+        return RunResult(seconds, error=" ".join(err.split())[-SHOWN:] or "no error output"), out
     return RunResult(seconds, memory=peak.size, processor_seconds=processor_seconds() - used), out
 
 
-def _end(process: subprocess.Popen[str]) -> None:
-    """Kill the peer and its descendants, also those in other sessions; then its own session."""
+def _kill_tree(process: subprocess.Popen[str]) -> None:
+    """Kill a process, its process group and all its descendants, even those in other sessions."""
     for descendant in tree(process.pid):
         with suppress(psutil.NoSuchProcess):
             descendant.kill()

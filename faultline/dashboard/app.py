@@ -1,4 +1,4 @@
-"""The web application: its page, the data as server-sent events, and the buttons' commands."""
+"""The dashboard web app, which serves the page, streams status updates and runs commands."""
 
 from __future__ import annotations
 
@@ -36,36 +36,36 @@ from provision.reporting.exit_codes import UsageError
 from provision.reporting.output import ProgramName
 
 _START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
-#: Runs a command in a process of its own, whose output is that of a terminal's user.
+#: Commands run in a subprocess, so the page shows the same output as a terminal would.
 PROGRAM = (sys.executable, "-P", "-c", f"{_START}; program.main()")
 PAGE = Path(__file__).with_name("page")
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
-#: Commands that buttons may run: faults, their ends, jobs and read repair.
+#: Buttons can only inject and heal faults, start jobs and run read repair.
 COMMANDS = (*table.COMMANDS, "start-job", "read-repair")
-#: The table of fault kinds for the page. Each process has buttons for the kinds that hit any.
+#: The fault kinds, as sent to the page. Kinds with hitsAny get a button on every process.
 FAULTS = {
     name: {key: getattr(kind, key) for key in ("effect", "ends", "lasts", "options", "names")}
     | {"hitsAny": kind.program == ANY}
     for name, kind in table.KINDS.items()
 }
-#: Allows the page's own parts only, and inline styles, which the charts need.
+#: Allow only same-origin resources, plus the inline styles that the charts need.
 POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
-#: Maximum length of a command's output on the page, characters.
+#: The maximum number of characters of command output to show on the page.
 SHOWN = 2000
 
 
 class Dashboard:
-    """The web application of one cluster.
+    """The dashboard web app for a single cluster.
 
-    ``path``: the inventory as typed. ``is_over`` returns True once the server is to end: then open
-    pages get no further event.
+    ``path`` is the inventory path given on the command line. ``should_exit`` returns True once the
+    server is shutting down, at which point the event streams are closed.
     """
 
     def __init__(
-        self, collector: Collector, token: str, path: str | None, is_over: Callable[[], bool]
+        self, collector: Collector, token: str, path: str | None, should_exit: Callable[[], bool]
     ) -> None:
         self._collector, self._token, self._path = collector, token, path
-        self._is_over = is_over
+        self._should_exit = should_exit
         self._updated = asyncio.Condition()
         self._status: dict[str, Any] = {}
         self.app = Starlette(
@@ -93,7 +93,7 @@ class Dashboard:
             async with self._updated:
                 self._status = status
                 self._updated.notify_all()
-            # Just before the next second, all hosts have sent their snapshots of this one.
+            # Wake up just before the next second, when every host should have sent its snapshot.
             await asyncio.sleep(SECONDS - (time.time() + 0.1) % SECONDS)
 
     def _refusal(self, request: Request) -> Response | None:
@@ -102,7 +102,7 @@ class Dashboard:
         return PlainTextResponse(f"{reason}\n", 403) if reason else None
 
     async def page(self, request: Request) -> Response:
-        """Serve the page, or a part of it."""
+        """Serve the page or one of its static assets."""
         if refused := self._refusal(request):
             return refused
         name = request.url.path.strip("/") or "index.html"
@@ -111,10 +111,10 @@ class Dashboard:
         file = PAGE / name
         if file.name not in {path.name for path in PAGE.iterdir()}:
             return PlainTextResponse("Page not found.\n", 404)
-        # The page requests its parts with its own token.
+        # Asset requests need the token too, so insert it into the HTML.
         text = file.read_text()
         if file.suffix == ".html":
-            # Each host has buttons for the kinds that hit a whole one, unless they are refused.
+            # Show buttons only for the host-level faults that this cluster supports.
             faults = FAULTS | {
                 name: FAULTS[name] | {"hitsHost": not kind.refusal(self._collector.inventory)}
                 for name, kind in table.KINDS.items()
@@ -133,7 +133,7 @@ class Dashboard:
 
         async def stream() -> AsyncIterator[str]:
             yield f"event: points\ndata: {json.dumps(self._collector.points())}\n\n"
-            while not self._is_over():
+            while not self._should_exit():
                 self._collector.viewed_at = time.monotonic()
                 async with self._updated:
                     await self._updated.wait()
@@ -150,7 +150,11 @@ class Dashboard:
         return Response(text, media_type=CONTENT_TYPE_LATEST)
 
     async def run(self, request: Request) -> Response:
-        """Run a command, {"run": as typed, without `fab`}, and answer {"code", "text"}."""
+        """Run a command and respond with its exit code and output.
+
+        The request body is {"run": COMMAND}, where COMMAND omits the leading `fab`. The response is
+        {"code": EXIT_CODE, "text": OUTPUT}.
+        """
         if refused := self._refusal(request):
             return refused
         try:
@@ -173,16 +177,16 @@ class Dashboard:
 
 
 def allowed(words: list[str]) -> list[str]:
-    """Return the words of one command that buttons may run, each value bound to its option.
+    """Validate a command sent by the page and normalize its options to `--name=value`.
 
-    Raises UsageError for any other command, a second one, and options that it does not declare.
+    Raises UsageError unless ``words`` is a single command from COMMANDS with valid options.
     """
     if not words or words[0] not in COMMANDS:
         raise UsageError(f"The dashboard can only run these commands: {', '.join(COMMANDS)}.")
     command, options = parse(words, CoreCluster.commands())
     return [command.name] + [
         flag(command.parameters[name]) + ("" if value is True else f"={item}")
-        for name, value in command.checked(options).items()  # refuses --inventory and --json
+        for name, value in command.checked(options).items()  # rejects --inventory and --json
         for item in listed(value, None)
     ]
 

@@ -1,4 +1,4 @@
-"""Collect the state of all hosts once a second, for any number of viewers."""
+"""Collect the state of all hosts once per second and share it among all viewers."""
 
 from __future__ import annotations
 
@@ -20,40 +20,41 @@ from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
 
 SECONDS = 1.0
-#: Silence after which a host does not answer, and pause before its observer starts again, seconds.
-SILENCE_SECONDS, AGAIN_SECONDS = 5.0, 2.0
-#: Maximum number of points in charts, and of lines in the log.
+#: How long a host can be silent before it is considered unreachable, and how long to wait before
+#: reconnecting to it.
+SILENCE_SECONDS, RETRY_SECONDS = 5.0, 2.0
+#: How many chart points and log lines to keep.
 POINTS, LINES = 300, 200
-#: Number of most frequent words, and the largest share of the time for adding up a job's counts.
+#: How many top words to show, and the maximum fraction of time to spend computing them.
 WORDS, WORDS_SHARE = 8, 0.05
-#: Seconds of work in each worker's lane.
+#: How many seconds of activity to show for each worker.
 LANE_SECONDS = 15
 
 
 class Collector:
-    """Follows all hosts until `close`."""
+    """Monitors every host in background threads until `close` is called."""
 
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
         self._latest: dict[str, tuple[float, Snapshot | HostError]] = {}
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
-        self._over = threading.Event()
+        self._closed = threading.Event()
         self._cluster = JobHosts(inventory, may_only_run=True)
-        self._counts = ("", "")  # the latest job, and its replicas' digests
+        self._counts = ("", "")  # the latest job's name and replica digests
         self._top: dict[str, Any] = {}
-        #: The time at which a page last got an event, in monotonic seconds.
+        #: When an event was last sent to a browser, according to time.monotonic().
         self.viewed_at = -SILENCE_SECONDS
         threading.Thread(target=self._follow_words, daemon=True).start()
         for host in inventory.hosts:
             threading.Thread(target=self._follow, args=(host,), daemon=True).start()
 
     def close(self) -> None:
-        self._over.set()
+        self._closed.set()
         self._cluster.close()
 
     def _follow(self, host: Host) -> None:
-        while not self._over.is_set():
+        while not self._closed.is_set():
             try:
                 for answer in snapshot.follow(
                     self._cluster.connector(host), self.inventory, SECONDS
@@ -64,12 +65,12 @@ class Collector:
             except ConnectorError as error:
                 reason = str(error)
             self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
-            self._over.wait(AGAIN_SECONDS)
+            self._closed.wait(RETRY_SECONDS)
 
     def _follow_words(self) -> None:
-        """Ask for the most frequent words while a page is open, and the job's counts change."""
+        """Refresh the top words whenever the counts change, as long as a page is open."""
         asked, pause = ("", ""), SECONDS
-        while not self._over.wait(pause):
+        while not self._closed.wait(pause):
             (job, _), begun = (wanted := self._counts), time.monotonic()
             if job and wanted != asked and begun - self.viewed_at < SILENCE_SECONDS:
                 with suppress(HostError):
@@ -77,10 +78,14 @@ class Collector:
             pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the status as `fab status --json` has it (observe/status/gathering.py), and more:
+        """Return the same data as `fab status --json`, plus extra keys for the dashboard.
 
-        "at", seconds since the epoch; "figures", the newest of `points`; "log", the latest lines;
-        "top", the job's most frequent words on one replica, or None; "lanes" and "bands".
+        - "at": the current time, in seconds since the epoch.
+        - "figures": the newest chart point.
+        - "log": the most recent log lines.
+        - "top": the job's most frequent words according to one replica, or None.
+        - "lanes": each worker's recent activity.
+        - "bands": recent faults.
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
@@ -102,17 +107,20 @@ class Collector:
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
 
     def _figures(self, status: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
-        """Compute the figures of a status, and append them to `points`.
+        """Compute a chart point from the status, record it and return it.
 
-        {"at", "job", "applied": {replica that answers: splits}, "rate": splits a second, or None,
-        "p50", "p99": latency of the latest second in ms, or None, "missing": {replica: splits}}
+        - "at", "job": the time and the job name.
+        - "applied", "missing": the number of splits that each reachable replica has or is missing.
+        - "rate": splits per second, or None.
+        - "p50", "p99": latency over the last second in milliseconds, or None.
         """
         latency = merged(row.get("latency", {}).get("total", {}) for row in rows)
         p50, p99 = percentiles(latency, (50.0, 99.0))
         replicas = status["replicas"].items()
         applied = {name: state["applied"] for name, state in replicas if state["reachable"]}
         name = (status["job"] or {}).get("name")
-        counted = (status["job"] or {}).get("applied", 0)  # on any replica: a repair adds nothing
+        # Use the union of all replicas, so that repairs don't inflate the rate.
+        counted = (status["job"] or {}).get("applied", 0)
         previous = self._points[-1] if self._points else None
         rate = None
         if previous and previous["job"] == name and applied:
@@ -126,17 +134,18 @@ class Collector:
             "counted": counted,
         }
         figures |= {"p50": p50, "p99": p99, "missing": (status["job"] or {}).get("missing", {})}
-        if not previous or status["at"] - previous["at"] >= SECONDS / 2:  # /metrics asks, too
+        # Requests to /metrics also get here, and should not add extra points.
+        if not previous or status["at"] - previous["at"] >= SECONDS / 2:
             self._points.append(figures)
         return figures
 
     def points(self) -> list[dict[str, Any]]:
-        """Return the figures of the last minutes."""
+        """Return the chart points for the last few minutes."""
         return list(self._points)
 
 
 def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:
-    """Return each worker's latest batches, of any job: (begin, end, splits)."""
+    """Return each worker's recent batches across all jobs, as (start, end, splits) tuples."""
     return {
         f"{name} {worker}": [
             (batch.ended - batch.seconds, batch.ended, batch.splits)
@@ -149,7 +158,7 @@ def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:
 
 
 def _bands(hosts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the latest faults of all hosts, each once, with host and colour."""
+    """Return the recent faults on all hosts, deduplicated and tagged with a host and a color."""
     by_id = {
         fault["id"]: fault | {"host": name, "colour": colour(fault["fault"])}
         for name, host in hosts.items()

@@ -23,8 +23,8 @@ from provision.reporting.exit_codes import CommandError, UsageError
 from provision.reporting.result import Listener, Result
 from provision.user_files.text_file import read_text
 
-#: Time limit for open pages to get their last event.
-END_SECONDS = 5
+#: How long to wait for open connections to finish at shutdown.
+SHUTDOWN_SECONDS = 5
 
 
 class Served(TypedDict):
@@ -39,13 +39,13 @@ def dashboard(
     *,
     open_page: bool,
 ) -> Result[Served]:
-    """Serve the page at a port until Ctrl-C."""
+    """Serve the dashboard on port ``number`` until the user presses Ctrl-C."""
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
     if open_page and abilities(inventory).has_namespace:
         own_namespaces.require()
     token = _token(token_file) if token_file else secrets.token_urlsafe(16)
     try:
-        import uvicorn  # noqa: PLC0415 - slow, so after the checks of options
+        import uvicorn  # noqa: PLC0415 - slow to import, so validate the options first
 
         from faultline.dashboard.app import Dashboard  # noqa: PLC0415
         from faultline.dashboard.collector import Collector  # noqa: PLC0415
@@ -57,7 +57,7 @@ def dashboard(
     listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     try:
         listening.bind(("127.0.0.1", number))
-        listening.listen()  # an early request waits, and is not refused
+        listening.listen()  # Queue requests that arrive before the server is ready.
     except OSError as error:
         raise UsageError(
             f"Cannot listen on port {number}: {error.strerror}. Use --port 0 to pick a free port."
@@ -67,16 +67,16 @@ def dashboard(
     listener.say(f"{address}\nPress Ctrl-C to stop the dashboard.")
     handler = signal.getsignal(signal.SIGTERM)
     try:
-        with _redirection(address) as page:
+        with _redirect_page(address) as page:
             if open_page:
-                # Before an ordinary user becomes root of hosts: browsers refuse to run as root.
+                # Browsers refuse to run as root, so launch one before entering the user namespace.
                 if not webbrowser.open(page):
                     listener.warn("Cannot launch a browser. Open the URL manually.")
                 inventory = open_inventory(inventory_path)
             collector = Collector(inventory)
             board = Dashboard(collector, token, inventory_path, lambda: server.should_exit)
             config = uvicorn.Config(
-                board.app, log_level="warning", timeout_graceful_shutdown=END_SECONDS
+                board.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
             )
             server = uvicorn.Server(config)
             with closing(collector):
@@ -89,10 +89,10 @@ def dashboard(
 
 
 @contextmanager
-def _redirection(address: str) -> Iterator[str]:
-    """Yield the address of a file that leads to ``address``, and that only its user can read.
+def _redirect_page(address: str) -> Iterator[str]:
+    """Yield the URL of a private temporary file that redirects to ``address``.
 
-    All users of the machine see a browser's command line, so the token must not be there.
+    This keeps the token off the browser's command line, which is visible to every local user.
     """
     with tempfile.NamedTemporaryFile("w", prefix="faultline-", suffix=".html") as file:
         file.write(f'<meta http-equiv="refresh" content="0; url={escape(address)}">\n')
@@ -101,7 +101,10 @@ def _redirection(address: str) -> Iterator[str]:
 
 
 def _token(path: str) -> str:
-    """Read the token from a file, which Prometheus can use too. Raises UsageError."""
+    """Read the access token from a file, so that it can be shared with Prometheus.
+
+    Raises UsageError if the file cannot be read or the token is too short.
+    """
     try:
         token = read_text(path).strip()
     except OSError as error:

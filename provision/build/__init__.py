@@ -1,1 +1,1 @@
-"""Build the Python environment that hosts get. Runs on the controller, except for installer.py."""
+"""Build the hosts' Python environment. Everything but installer.py runs on the controller."""

@@ -1,4 +1,4 @@
-"""Locations of the project's files, and of the cache of downloaded wheels and built extensions."""
+"""Paths to the project's files and to the cache for wheels and compiled extensions."""
 
 from __future__ import annotations
 
@@ -7,23 +7,24 @@ import re
 import sys
 from pathlib import Path
 
-#: The folder with the packages: a checkout, or site-packages.
+#: The directory that contains our packages, either a source checkout or site-packages.
 PACKAGES = Path(__file__).resolve().parents[2]
-#: True in a checkout, which also has the files outside packages.
+#: True when running from a source checkout, where data files sit next to the packages.
 IN_CHECKOUT = (PACKAGES / "setup.py").exists()
-#: Installers put data beside the packages (--target) or above them. Packages may also be links.
+#: Installers put data files next to the packages (with --target) or in a parent directory. Check
+#: sys.prefix too, because the packages may be symlinks.
 _INSTALLED = (path / "share/faultline" for path in (PACKAGES, *PACKAGES.parents, Path(sys.prefix)))
-#: The folder with the fabfile and other files outside packages. ~/.local/share/faultline may exist
-#: without them, for hosts that were made without root.
+#: The directory that contains the fabfile and other data files. Look for the fabfile itself,
+#: because rootless clusters also create ~/.local/share/faultline.
 DATA = PACKAGES if IN_CHECKOUT else next(p for p in _INSTALLED if (p / "fabfile.py").exists())
 
 
 def version() -> str:
-    """Return the project's version, read without a TOML parser."""
+    """Read the project version from pyproject.toml without importing a TOML parser."""
     match = re.search(r'^version = "(.+)"$', (DATA / "pyproject.toml").read_text(), re.MULTILINE)
     return match[1] if match else ""
 
 
 def cache() -> Path:
-    """Return ~/.cache/faultline, or the same folder below XDG_CACHE_HOME."""
+    """Return the cache directory, which is ~/.cache/faultline unless XDG_CACHE_HOME is set."""
     return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "faultline"

@@ -1,9 +1,9 @@
-"""Build the compiled counting kernel, if this machine has a compiler and Python's headers.
+"""Build the C extension for word counting, if a compiler and the Python headers are available.
 
-The extension (wc/counts/_kernel.abi3.so) works with Python 3.11 and later, on this machine's type
-(`uname -m`), and goes into the wheel for hosts of that type. Hosts without it count in plain
-Python: slower, with the same result. `python -m provision.build.extension` builds it into the
-checkout, for tests and benchmarks.
+The extension (wc/counts/_kernel.abi3.so) works with Python 3.11 and later, and is shipped to hosts
+that have the same architecture as this machine. Other hosts fall back to pure Python, which is
+slower but gives the same results. Run `python -m provision.build.extension` to build the extension
+in place for tests and benchmarks.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ BUILD_SECONDS = 300
 
 
 def fix() -> str:
-    """Return what lets `fab provision` build the extension on this machine."""
+    """Return instructions for installing the tools needed to build the extension."""
     return f"{system_programs.remedy_here(('cc', 'Python.h'))} Then run `fab provision`."
 
 
 class CannotBuild(Exception):
-    """The extension cannot be built here; the message says why."""
+    """The extension cannot be built on this machine."""
 
 
 def extension(machine: str) -> bytes | None:
-    """Return the extension for a machine type (`uname -m`); None if it cannot be built here."""
+    """Return the extension binary for an architecture, or None if it cannot be built locally."""
     if (machine, "linux") != (platform.machine(), sys.platform):
         return None
     try:
@@ -47,11 +47,11 @@ def extension(machine: str) -> bytes | None:
 
 
 def build() -> Path:
-    """Build the extension once for each source and compiler, and return its path.
+    """Build the extension and return its path.
 
-    Raises CannotBuild.
+    The result is cached until the source or the compiler changes. Raises CannotBuild on failure.
     """
-    if not IN_CHECKOUT and (PACKAGES / PLACE / NAME).exists():  # the installer has built it
+    if not IN_CHECKOUT and (PACKAGES / PLACE / NAME).exists():  # already built during installation
         return PACKAGES / PLACE / NAME
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
@@ -69,7 +69,7 @@ def build() -> Path:
 
 
 def kernel_sources() -> list[Path]:
-    """Return the files from which the extension is built."""
+    """Return the extension's source files."""
     native = PACKAGES / "wc" / "counts" / "native"
     return [DATA / "setup.py", *sorted(native.rglob("*.[ch]"))]
 
@@ -94,13 +94,13 @@ def _compile(target: Path) -> None:
         libraries = sorted(Path(folder).rglob("*.so"))
         if done.returncode != 0 or not libraries:
             raise CannotBuild(f"Compilation failed: {(done.stderr or done.stdout).strip()[-600:]}")
-        libraries[0].replace(target)  # another run may have built the same bytes meanwhile
+        libraries[0].replace(target)  # Safe even if a concurrent build finished first.
 
 
 def main() -> int:
     try:
-        beside = Path(shutil.copy(build(), PACKAGES / PLACE / f"{NAME}.new"))
-        beside.replace(PACKAGES / PLACE / NAME)  # processes may have the old one mapped
+        staged = Path(shutil.copy(build(), PACKAGES / PLACE / f"{NAME}.new"))
+        staged.replace(PACKAGES / PLACE / NAME)  # processes may have the old one mapped
     except CannotBuild as error:
         sys.stderr.write(f"Cannot build the C extension. {error}\n{fix()}\n")
         return 1

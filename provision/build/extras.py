@@ -1,6 +1,7 @@
-"""The command that adds an extra to this installation of faultline. Standard library only.
+"""Work out the command for installing one of faultline's optional extras.
 
-It always names a folder or URL: in the package index, the name faultline is another project's.
+The command always uses a directory or URL, because the name "faultline" belongs to a different
+project on PyPI. This module may only use the standard library.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from provision.build.cache import IN_CHECKOUT, PACKAGES
 
 
 def install_command(extra: str) -> str:
-    """Return the shell command that installs faultline from the same source, with this extra."""
-    extras = ",".join(sorted({"control", extra}))  # uv removes the extras that are not named
+    """Return a shell command that reinstalls faultline from its original source with ``extra``."""
+    extras = ",".join(sorted({"control", extra}))  # uv removes any extras that are not listed
     return shlex.join([*_installer(), *_requirement(f"[{extras}]")])
 
 
@@ -25,7 +26,7 @@ def _installer() -> list[str]:
         return ["uv", "tool", "install"]
     if Path(sys.prefix, "pipx_metadata.json").exists():
         return ["pipx", "install", "--force"]
-    if find_spec("pip") is None:  # as in an environment that uv has made
+    if find_spec("pip") is None:  # typical of environments created by uv
         return ["uv", "pip", "install", "--python", sys.executable]
     return [sys.executable, "-m", "pip", "install"]
 
@@ -33,10 +34,10 @@ def _installer() -> list[str]:
 def _requirement(extras: str) -> list[str]:
     if IN_CHECKOUT:
         return ["--editable", f"{PACKAGES}{extras}"]
-    from importlib.metadata import distributions  # noqa: PLC0415 - would slow each start
+    from importlib.metadata import distributions  # noqa: PLC0415 - slow to import
 
     installed = next(iter(distributions(name="faultline", path=[str(PACKAGES)])), None)
-    # Installers record the source in this file (PEP 610), without its passwords.
+    # Installers record the source URL in this file (PEP 610), with any password removed.
     text = installed.read_text("direct_url.json") if installed else None
     if not text:
         return [f"/path/to/faultline{extras}"]

@@ -1,11 +1,13 @@
-"""Install a bundle on a host: make a virtual environment and unpack the wheels into it.
+"""Install a bundle on a host by unpacking its wheels into a new virtual environment.
 
     python3 BUNDLE TARGET
 
-This module runs as the bundle's main. A host may lack pip, ensurepip and python3-venv, so it does
-what pip does: unpack, keep the metadata, write the entry points' scripts, compile. The caller holds
-a lock. TARGET/.complete is written last; a target without it is removed and made again. Standard
-library only. Exit codes: 0 done or already installed, 1 refused.
+This module is the bundle's __main__ and may only use the standard library. Hosts might not have
+pip, ensurepip or python3-venv, so it does pip's job: it unpacks the wheels and their metadata,
+writes the entry point scripts and compiles the modules.
+
+The caller must hold a lock. TARGET/.complete is written last, and a target without that marker is
+rebuilt from scratch. The exit code is 0 if the bundle is now installed, or 1 if it was rejected.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ def main(bundle: str, target: Path) -> int:
         for name in archive.namelist():
             if name.endswith(".whl"):
                 install(name, archive.read(name), site, target)
-    # Those who use the environment cannot write to it, so modules are compiled now.
+    # Compile the modules now, because the environment is read-only for the users who run them.
     skip_tests = re.compile(r"/tests?/")
     compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
     marker.touch()
@@ -51,7 +53,7 @@ def main(bundle: str, target: Path) -> int:
 
 def install(name: str, wheel: bytes, site: Path, target: Path) -> None:
     scripts = target / "bin"
-    # Where the folders of NAME.data go.
+    # Destinations for the subdirectories of NAME.data.
     places = {"purelib": site, "platlib": site, "scripts": scripts}
     places |= {"data": target, "headers": target / "include"}
     with zipfile.ZipFile(io.BytesIO(wheel)) as archive:
@@ -89,7 +91,7 @@ def write(wheel: str, folder: Path, name: str, content: bytes, mode: int) -> Non
         sys.exit(f"Cannot install {wheel} because the path {name} is outside the environment.")
     path = folder / name
     path.parent.mkdir(parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)  # bin/python is a link to the system's
+    path.unlink(missing_ok=True)  # Don't write through a symlink such as bin/python.
     path.write_bytes(content)
     path.chmod(mode)
 

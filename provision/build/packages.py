@@ -1,7 +1,7 @@
-"""The bundle with the packages that a program's `pip` names, for a host's Python and machine.
+"""Bundle the packages in a program's `pip` setting for a host's Python version and architecture.
 
-pip resolves a list once. The wheels are kept, so the same list later needs no package index, and
-gives the same versions.
+Each list of requirements is resolved once and its wheels are cached, so later runs get the same
+versions and work offline.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from packaging.utils import canonicalize_name, parse_wheel_filename
 from provision.build.cache import cache
 from provision.build.wheels import Bundle, Platform, download, runnable
 
-#: The beginning of these bundles' names.
+#: The name prefix for these bundles.
 PREFIX = "pip-"
 
 
 def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
-    """Return the bundle of a virtual environment with these packages. Raises WheelError."""
+    """Build a bundle that installs ``requirements``. Raises WheelError if a download fails."""
     wanted = sorted(set(requirements))
     while True:
         wheels = _wheels(wanted, platform)
@@ -46,7 +46,11 @@ def _wheels(requirements: list[str], platform: Platform) -> list[Path]:
 
 
 def _missing(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:
-    """Yield what only the host needs: pip evaluates markers for the controller's Python."""
+    """Yield the requirements that the host needs but pip did not download.
+
+    pip can miss dependencies because it evaluates environment markers for the controller rather
+    than for the host.
+    """
     host = {
         "python_version": _dotted(platform.python[:2]),
         "python_full_version": _dotted(platform.python),
@@ -80,7 +84,7 @@ def _dependencies(wheel: Path) -> Iterator[Requirement]:
             if name.endswith(".dist-info/METADATA") and name.count("/") == 1:
                 lines = message_from_bytes(archive.read(name)).get_all("Requires-Dist", [])
                 for line in lines:
-                    with suppress(InvalidRequirement):  # older pips accept more, and have done so
+                    with suppress(InvalidRequirement):  # older pip versions allow invalid syntax
                         yield Requirement(line)
 
 

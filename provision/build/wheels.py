@@ -1,10 +1,11 @@
-"""The bundle: a host's Python environment in one file, so that hosts need no package registry.
+"""Bundle a host's Python environment into one file, so that hosts don't need a package index.
 
-It is a zip file that Python can run: the wheels of our dependencies for the host's Python and
-machine type, the project's own wheel, and `installer.py` as its main. Its name is a hash of its
-sources: an unchanged bundle is not sent or installed twice, and changed code gets a new name. The
-name is the same from every controller: requirements.txt fixes the dependencies' versions and
-hashes, and the compiled kernel is hashed by its source, as compilers differ.
+A bundle is an executable zip file. It contains the project's wheel, the dependency wheels for the
+host's Python version and architecture, and `installer.py` as __main__.
+
+Bundles are named after a hash of their sources, so they are only uploaded and installed when
+something has changed. Every controller computes the same name, because requirements.txt pins the
+dependencies and because we hash the C extension's source rather than the compiler's output.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from provision.build.extension import NAME, PLACE, extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "provision/agent")
-#: The modules of `faults.host`, which earlier versions ran on hosts (provision/agent/legacy.py).
+#: The `faults.host` modules that older versions ran on hosts. See provision/agent/legacy.py.
 LEGACY_MODULES = (
     "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",
     "restart", "round_trip", "view",
@@ -37,23 +38,23 @@ LEGACY_MODULES = (
 SOURCES = ("*.py", "*.lua", "py.typed")
 INSTALLER = Path(__file__).with_name("installer.py")
 LOCK = Path(__file__).with_name("requirements.txt")
-#: Packages that only Pythons before these versions need. pip would evaluate a marker for the
-#: controller's Python, not for the host's.
+#: Backports, and the first Python version that no longer needs each one. Environment markers won't
+#: work here, because pip would evaluate them for the controller rather than for the host.
 ONLY_BEFORE = {"async-timeout": (3, 11, 3), "backports-zstd": (3, 14, 0)}
 PIP_SECONDS = 300
-EPOCH = (1980, 1, 1, 0, 0, 0)  # no clock in a wheel: equal sources, equal bytes
-#: Hosts have glibc 2.28 or later, so every wheel for that or an older one fits. pip takes a tag
-#: with a version literally, and adds the older names only to manylinux2014.
+EPOCH = (1980, 1, 1, 0, 0, 0)  # A fixed timestamp makes the wheels reproducible.
+#: Hosts have glibc 2.28 or later, so any wheel built for 2.28 or earlier works. List every tag,
+#: because pip matches versioned tags exactly and only expands manylinux2014 to older ones.
 GLIBC_TAGS = (*(f"manylinux_2_{minor}" for minor in range(28, 4, -1)), "manylinux2014")
 
 
 class WheelError(Exception):
-    """A host's wheels cannot be downloaded. The message says what to do."""
+    """The wheels for a host cannot be downloaded."""
 
 
 @dataclass(frozen=True)
 class Platform:
-    """A host's platform: `python` is (major, minor, patch), `machine` the output of `uname -m`."""
+    """A host's Python version (major, minor, patch) and architecture (`uname -m`)."""
 
     python: tuple[int, ...]
     machine: str
@@ -85,14 +86,14 @@ def bundle(platform: Platform) -> Bundle:
 
 
 def runnable(wheels: dict[str, bytes]) -> bytes:
-    """Return a zip file that installs these wheels, given by their names."""
+    """Build a self-installing zip file from a mapping of wheel file names to their contents."""
     members = {"__main__.py": INSTALLER.read_bytes()}
     members |= {f"wheels/{name}": wheels[name] for name in sorted(wheels)}
     return _zip(members, zipfile.ZIP_STORED)
 
 
 def _sources() -> dict[str, bytes]:
-    """Return the files of the packages that run on hosts, by path."""
+    """Return the source files to ship to hosts, keyed by relative path."""
     sources = {
         str(path.relative_to(PACKAGES)): path.read_bytes()
         for package in HOST_PACKAGES
@@ -106,7 +107,10 @@ def _sources() -> dict[str, bytes]:
 
 
 def project_wheel(project: dict[str, Any], compiled: bytes | None) -> tuple[str, bytes]:
-    """Return the name and content of the project's wheel; `compiled` is the kernel, or None."""
+    """Build the project's wheel and return its file name and contents.
+
+    ``compiled`` is the C extension to include, or None for a pure Python wheel.
+    """
     label = f"{project['name']}-{project['version']}"
     members = _sources()
     if compiled is not None:
@@ -132,7 +136,7 @@ def _metadata(project: dict[str, Any]) -> str:
 
 
 def dependency_wheels(platform: Platform) -> list[Path]:
-    """Download the dependencies' wheels once for each platform and set of requirements."""
+    """Return the dependency wheels for a platform, downloading them if they are not cached."""
     requirements = locked(platform)
     version = f"{platform.python[0]}.{platform.python[1]}"
     text = f"{requirements}{version}\n{platform.machine}"
@@ -149,7 +153,7 @@ def _project() -> dict[str, Any]:
 
 
 def locked(platform: Platform) -> str:
-    """Return a platform's requirements, with versions and file hashes."""
+    """Return the pinned requirements for a platform, including their hashes."""
     text = LOCK.read_text()
     for name, version in ONLY_BEFORE.items():
         if platform.python >= version:
@@ -158,15 +162,18 @@ def locked(platform: Platform) -> str:
 
 
 def download(requirements: str, version: str, machine: str, folder: Path, *flags: str) -> None:
-    """Make `folder` with all wheels of a requirements file, or not at all. Raises WheelError."""
+    """Download the wheels for ``requirements`` into a new directory, ``folder``.
+
+    The directory is only created if every download succeeds. Otherwise, WheelError is raised.
+    """
     folder.parent.mkdir(parents=True, exist_ok=True)
-    aside = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
+    staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
     options = [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
-    command += [f"--dest={aside}", f"--python-version={version}", "--implementation=cp"]
-    command += [*flags, "--disable-pip-version-check", f"--requirement={aside / LOCK.name}"]
+    command += [f"--dest={staging}", f"--python-version={version}", "--implementation=cp"]
+    command += [*flags, "--disable-pip-version-check", f"--requirement={staging / LOCK.name}"]
     try:
-        (aside / LOCK.name).write_text(requirements)
+        (staging / LOCK.name).write_text(requirements)
         done = subprocess.run(
             [*command, *options],
             capture_output=True,
@@ -181,8 +188,8 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
                 f"pip reported: {done.stderr.strip()[-600:]}"
             )
         try:
-            aside.rename(folder)
-        except OSError:  # another run may have downloaded them meanwhile
+            staging.rename(folder)
+        except OSError:  # A concurrent download may have finished first.
             if not folder.is_dir():
                 raise
     except subprocess.TimeoutExpired:
@@ -191,7 +198,7 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
             "Check your connection to the package index."
         ) from None
     finally:
-        shutil.rmtree(aside, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
 
 
 def _record_hash(data: bytes) -> str:

@@ -1,1 +1,1 @@
-"""Run the user's map and reduce functions (app.py). Runs on hosts, or in another engine."""
+"""Run user-defined map and reduce functions (see app.py) on the hosts or on another engine."""

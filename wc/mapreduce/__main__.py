@@ -1,4 +1,4 @@
-"""`python -m wc.mapreduce`: run an app over files, on an engine other than our cluster."""
+"""The `python -m wc.mapreduce` command, which runs an app without a faultline cluster."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from wc.mapreduce.output import publish, require_possible
 from wc.mapreduce.readers import READERS, SPLITTABLE
 from wc.mapreduce.runs import DamagedRun
 
-#: Defaults for --maps: bytes of input per map task, and the maximum number of tasks.
-SPLIT_BYTES, MOST_MAPS = 16 << 20, 1000
+#: Without --maps, use one map task per SPLIT_BYTES of input, up to MAX_MAPS tasks.
+SPLIT_BYTES, MAX_MAPS = 16 << 20, 1000
 #: Maximum number of small files in a map task.
 FILES_PER_TASK = 64
 EXAMPLE = (
@@ -41,7 +41,7 @@ EXAMPLE = (
 
 
 class UsageError(Exception):
-    """The options cannot be carried out; the message says why."""
+    """The job cannot be run with the given options."""
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -112,8 +112,8 @@ def _plan(options: argparse.Namespace) -> MapReduceJob:
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
     size = sum(file.size for file in files)
-    maps = options.maps or min(MOST_MAPS, size // SPLIT_BYTES + 1)
-    # The split size of the MIT course: a file's size / M + 1.
+    maps = options.maps or min(MAX_MAPS, size // SPLIT_BYTES + 1)
+    # Use the same split size as the MIT course: input size / M + 1.
     manifest = Manifest(
         size // maps + 1, group_small_files(files, FILES_PER_TASK, size // maps + 1)
     )
@@ -128,7 +128,7 @@ def _plan(options: argparse.Namespace) -> MapReduceJob:
 
 
 def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
-    """Return the sum of the answers; on a terminal, show their number as they arrive."""
+    """Add up the task counters as they arrive, showing progress if stderr is a terminal."""
     counted: Counters = Counter()
     for number, answer in enumerate(answers, 1):
         counted.update(answer)
@@ -139,8 +139,10 @@ def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
 
 
 def run(options: argparse.Namespace) -> dict[str, Any]:
-    """Run a job, and return its figures (wc/mapreduce/summary.py). Raises AppError, InputError,
-    BadInput, DamagedRun, UsageError, OSError."""
+    """Run a job and return its statistics (see wc/mapreduce/summary.py).
+
+    May raise AppError, InputError, BadInput, DamagedRun, UsageError or OSError.
+    """
     require_possible(options.output)
     if options.keep:
         options.keep.mkdir(parents=True, exist_ok=True)
@@ -150,7 +152,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         with ENGINES[options.engine](options.address) as engine:
             counted = _progress("map", engine(job.map, list(job.splits)), len(job.splits))
             if options.keep:
-                mit_lab_files.write_between(job, options.keep)
+                mit_lab_files.write_intermediate(job, options.keep)
             counted += _progress("reduce", engine(job.reduce, range(job.reduces)), job.reduces)
         if options.keep:
             mit_lab_files.write_results(job, options.keep)

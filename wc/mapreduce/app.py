@@ -1,13 +1,16 @@
-"""An app: a Python file with the programmer's part of MapReduce (Dean and Ghemawat, 2004).
+"""Load and run MapReduce apps (Dean and Ghemawat, 2004).
 
-    def map(key, value):        # takes a record, yields pairs (key, value)
-    def reduce(key, values):    # takes all values of a key, in order, yields values
-    def combine(key, values):   # optional: reduces a part of the values, so that less is sorted;
-                                # `combine = sum` adds up integers, and is fastest
+An app is a Python file that defines these functions:
 
-Keys and values are str, bytes, int, float, and tuples of these. `reader` names the record type
-(wc/mapreduce/readers.py); `arguments`, a dict with defaults, holds the arguments that the command
-line may set. The functions must be deterministic: they run on any machine, and perhaps repeatedly.
+    def map(key, value):        # Takes a record and yields (key, value) pairs.
+    def reduce(key, values):    # Takes all the values for a key, sorted, and yields results.
+    def combine(key, values):   # Optional. Reduces some values early, leaving less to sort.
+                                # `combine = sum` is the fastest way to add up integers.
+
+Keys and values can be str, bytes, int, float, or tuples of these types. An app can also set
+`reader` to choose the record type (see wc/mapreduce/readers.py), and `arguments` to a dict of
+defaults that can be overridden on the command line. The functions must be deterministic, because
+they can run on any machine and more than once.
 """
 
 from __future__ import annotations
@@ -31,17 +34,17 @@ DEFAULT_READER = "lines"
 #: Types whose values can all be encoded, except integers of more than 255 bytes.
 PLAIN = frozenset((str, bytes, int, float))
 FUNCTIONS = ("map", "reduce", "combine")
-#: Exceptions of an app's own code. Python would take SystemExit for a wish of ours, and exit.
+#: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.
 FAILURES = (Exception, SystemExit)
 
 
 class AppError(Exception):
-    """An app cannot be loaded, or failed; the message names its file, its line and the input."""
+    """An app failed to load or run. The message includes the file, line number and input."""
 
 
 @dataclass(frozen=True)
 class App:
-    """A loaded app. ``functions`` by name: map, reduce, and combine if it has one."""
+    """A loaded app. ``functions`` contains "map", "reduce" and optionally "combine"."""
 
     path: str
     reader: str
@@ -53,19 +56,22 @@ class App:
 
     @property
     def adds(self) -> bool:
-        """True if `combine = sum`: values are integers, to be added up."""
+        """Whether the app uses `combine = sum` to add up integer values."""
         return self.functions.get("combine") is sum
 
     def map(self, key: Any, value: str) -> Iterable[tuple[Any, Any]]:
-        """Return a record's pairs. Raises what the app raises; ``map_failure`` describes it."""
+        """Call the app's map function on a record and return the (key, value) pairs.
+
+        Exceptions from the app propagate unchanged. Use ``map_failure`` to wrap them.
+        """
         return self.functions["map"](key, value)
 
     def combine(self, key: Any, values: Iterator[Any]) -> Iterator[Any]:
-        """Yield the combined values of a key. Raises AppError."""
+        """Call the app's combine function for a key. Raises AppError if it fails."""
         return self._call("combine", key, values)
 
     def reduce(self, key: Any, values: Iterator[Any]) -> Iterator[Any]:
-        """Yield the reduced values of a key. Raises AppError."""
+        """Call the app's reduce function for a key. Raises AppError if it fails."""
         return self._call("reduce", key, values)
 
     def _call(self, function: str, key: Any, values: Iterator[Any]) -> Iterator[Any]:
@@ -80,11 +86,14 @@ class App:
             raise self.failure(function, error, f"key {key!r}") from error
 
     def map_failure(self, error: BaseException, key: Any) -> AppError:
-        """Return the AppError for an exception of ``map``; ``key`` is the record's."""
+        """Wrap an exception from ``map`` in an AppError that identifies the input record."""
         return self.failure("map", error, f"the record at {place(key, self.reader)}")
 
     def failure(self, function: str, error: BaseException, argument: str) -> AppError:
-        """Return the AppError for an exception of a function that was called with ``argument``."""
+        """Wrap an exception from an app function in an AppError.
+
+        ``argument`` describes the input that the function failed on.
+        """
         text = str(error) if isinstance(error, NotEncodable) else _describe(error)
         where = printable(self.path)
         if line := _line(error, self.path):
@@ -93,7 +102,10 @@ class App:
 
 
 def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "") -> App:
-    """Load an app by running its source. ``arguments`` override its defaults. Raises AppError."""
+    """Load an app by executing its source, with ``arguments`` overriding its defaults.
+
+    Raises AppError if the app or its arguments are invalid.
+    """
     file = printable(path)
     try:
         module = _run(path, source)
@@ -106,7 +118,7 @@ def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "")
         if not defaults:
             hint = "The app takes no arguments."
         raise AppError(f"{file} has no argument named {' or '.join(unknown)}. {hint}")
-    defaults |= arguments  # in place: the app reads them there
+    defaults |= arguments  # Update in place, because the app reads this dict.
     functions = {name: getattr(module, name, None) for name in FUNCTIONS}
     if missing := [name for name in FUNCTIONS[:2] if not callable(functions[name])]:
         raise AppError(f"{file} must define a {'() and a '.join(missing)}() function.")
@@ -117,16 +129,19 @@ def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "")
 
 
 def _run(path: str, source: str) -> ModuleType:
-    """Return the module that the source makes. Raises ImportError also for a module that is missing
-    only once map, combine or reduce run, and whatever the app raises."""
-    # Dataclasses look for their module by its name, which must not hide an installed module's.
+    """Execute an app's source and return it as a module.
+
+    Exceptions from the app propagate. To fail early, this also raises ImportError if map, combine
+    or reduce would import a missing module when called.
+    """
+    # Dataclasses look up their module in sys.modules. The prefix avoids shadowing a real module.
     module = ModuleType(f"app_{Path(path).stem}")
     module.__file__ = path
     sys.modules[module.__name__] = module
     tree = ast.parse(source, path)
     try:
         _execute(tree, path, module)
-    except NameError:  # perhaps in an annotation, which need not be evaluated
+    except NameError:  # The name may be in an annotation, so retry without evaluating annotations.
         _execute(tree, path, module, __future__.annotations.compiler_flag)
     if error := imports.missing(tree, FUNCTIONS):
         raise error
@@ -135,7 +150,7 @@ def _run(path: str, source: str) -> ModuleType:
 
 def _execute(tree: ast.Module, path: str, module: ModuleType, flags: int = 0) -> None:
     code = compile(tree, path, "exec", flags, dont_inherit=True)
-    exec(code, vars(module))  # noqa: S102 - runs the code of the user
+    exec(code, vars(module))  # noqa: S102 - running the user's code is the point
 
 
 def _describe(error: BaseException) -> str:
@@ -151,6 +166,6 @@ def _describe(error: BaseException) -> str:
 
 
 def _line(error: BaseException, path: str) -> int | None:
-    """Return the line of the app at which it failed."""
+    """Return the line number in the app where the exception was raised, if any."""
     frames = traceback.extract_tb(error.__traceback__)
     return next((frame.lineno for frame in reversed(frames) if frame.filename == path), None)

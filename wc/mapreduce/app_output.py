@@ -1,4 +1,4 @@
-"""Redirect what an app prints: standard output is for answers in JSON."""
+"""Redirect an app's output, because standard output is reserved for JSON results."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ STDOUT, STDERR = 1, 2
 
 @contextmanager
 def redirected(target: int, *descriptors: int) -> Iterator[None]:
-    """Send these descriptors' output to ``target``, also that of the programs started meanwhile."""
+    """Temporarily redirect file descriptors to ``target``. New subprocesses inherit the change."""
     _flush()
     saved = {descriptor: os.dup(descriptor) for descriptor in descriptors}
     try:

@@ -1,8 +1,10 @@
-"""Order-preserving encoding: the bytes of keys and values sort as the keys and values do.
+"""An order-preserving binary encoding for keys and values.
 
-So runs are sorted, merged and compared without being decoded, and every engine has the same order:
-bytes, then str by code point, then tuples element by element, then int, then float by their values.
-This is the encoding of FoundationDB's tuple layer (its `design/tuple.md`), for these types alone.
+Encoded values sort in the same order as the originals, so they can be sorted, merged and compared
+without decoding, with the same result on every engine. Types sort in the order bytes, str, tuple,
+int, float. Strings are compared by code point, tuples element by element, and numbers by value.
+
+The format is a subset of FoundationDB's tuple encoding (`design/tuple.md` in its repository).
 """
 
 from __future__ import annotations
@@ -13,9 +15,10 @@ from numbers import Integral
 from typing import Any
 
 BYTES, STR, TUPLE, ZERO, FLOAT = 0x01, 0x02, 0x05, 0x14, 0x21
-#: The type byte holds the length of integers up to this many bytes; longer ones add a length byte.
+#: For integers up to this many bytes, the type byte encodes the length. Longer integers have a
+#: separate length byte.
 SHORT = 8
-#: ``decode_again`` remembers values whose encodings are shorter than this, in bytes.
+#: ``decode_cached`` only caches values that encode to fewer than this many bytes.
 SHORT_VALUE = 256
 #: Maximum size of an integer in bytes.
 LARGEST = 255
@@ -23,11 +26,11 @@ NAMES = "str, bytes, int, float, or tuples of these types"
 
 
 class NotEncodable(TypeError):
-    """A key or value of another type, or an integer of more than 255 bytes."""
+    """A key or value has an unsupported type, or is an integer that needs more than 255 bytes."""
 
 
 def encode(value: Any) -> bytes:
-    """Encode a key or value. Raises NotEncodable."""
+    """Encode a key or value. Raises NotEncodable if it is not supported."""
     kind: type = type(value)
     if kind is str:
         return b"\x02%b\0" % value.encode("utf-8", "surrogatepass").replace(b"\0", b"\0\xff")
@@ -39,14 +42,16 @@ def encode(value: Any) -> bytes:
         return b"\x05" + b"".join(map(encode, value)) + b"\0"
     if kind is float:
         raw = struct.pack(">d", value)
-        # Invert all bits of a negative number, or only the sign bit of another.
+        # Flip every bit if the number is negative. Otherwise, flip only the sign bit.
         return b"\x21" + (_inverted(raw) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:])
     return encode(plain(value))
 
 
 def plain(value: Any) -> Any:
-    """Return the int, float, str, bytes or tuple that an object of a derived or similar type stands
-    for, such as numpy's numbers and named tuples. Raises NotEncodable."""
+    """Convert a value such as a NumPy number or a named tuple to the equivalent built-in type.
+
+    Raises NotEncodable if it does not correspond to an int, float, str, bytes or tuple.
+    """
     if isinstance(value, Integral) and not isinstance(value, bool):
         return int(value)
     if isinstance(value, str):
@@ -62,7 +67,7 @@ def plain(value: Any) -> Any:
 
 
 def require_encodable(value: Any) -> None:
-    """Raise NotEncodable for a key or value that ``encode`` refuses; quick for most."""
+    """Raise NotEncodable if ``value`` cannot be encoded. Usually faster than calling ``encode``."""
     kind = type(value)
     if kind is int and value.bit_length() <= 8 * LARGEST:
         return
@@ -81,7 +86,7 @@ def _integer(value: int) -> bytes:
     return bytes([ZERO + size] if size <= SHORT else [ZERO + SHORT + 1, size]) + raw
 
 
-#: The encodings of small integers, which are most counts.
+#: Most counts are small, so precompute their encodings.
 _SMALL = [_integer(value) for value in range(4096)]
 
 
@@ -90,7 +95,7 @@ def _inverted(raw: bytes) -> bytes:
 
 
 def decode(data: bytes) -> Any:
-    """Return the value that ``encode`` has encoded."""
+    """Decode bytes produced by ``encode``."""
     if data[0] == STR and data.index(b"\0") == len(data) - 1:
         return data[1:-1].decode("utf-8", "surrogatepass")
     return _decode(data, 0)[0]
@@ -99,13 +104,13 @@ def decode(data: bytes) -> Any:
 _recent = lru_cache(4096)(decode)
 
 
-def decode_again(data: bytes) -> Any:
-    """Return the same as ``decode``, faster for a short value that was decoded lately."""
+def decode_cached(data: bytes) -> Any:
+    """Like ``decode``, but cache recently decoded short values."""
     return _recent(data) if len(data) < SHORT_VALUE else decode(data)
 
 
 def _decode(data: bytes, position: int) -> tuple[Any, int]:
-    """Return the value that begins at ``position``, and the offset of its end."""
+    """Decode the value at ``position`` and return it with the offset of the next byte."""
     kind, position = data[position], position + 1
     if kind in (BYTES, STR):
         end = data.index(b"\0", position)

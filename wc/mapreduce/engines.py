@@ -1,12 +1,12 @@
-"""Engines, which run a job's tasks. All run the same tasks, so all outputs are the same bytes.
+"""Engines for running map and reduce tasks. They all produce byte-for-byte identical output.
 
-sequential  runs tasks in this process, one after the other
-processes   in one process for each processor
-dask        on Dask's workers: those of a scheduler, or processes on this machine
-spark       on Spark's executors
-ray         on Ray's workers
+sequential  Run tasks one at a time in the current process.
+processes   Run tasks in a pool with one process per core.
+dask        Run tasks on a local or remote Dask cluster.
+spark       Run tasks on Spark executors.
+ray         Run tasks on Ray workers.
 
-The last three are optional. Their workers need this package and a shared file system.
+Dask, Spark and Ray are optional. Their workers need this package and a shared file system.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from typing import Any
 
 from wc.mapreduce.app import AppError
 
-#: Runs a task for each name or number, and yields the answers as they arrive, in any order.
+#: A function that runs a task for each name or number and yields the results in any order.
 Run = Callable[[Callable[[Any], Any], Sequence[Any]], Iterator[Any]]
 
 
@@ -37,13 +37,13 @@ def sequential(_: str) -> Iterator[Run]:
 
 @contextmanager
 def processes(_: str) -> Iterator[Run]:
-    # Not "fork": the clients of object stores, which are open already, do not survive it.
+    # Avoid "fork", because any object store clients that are already open are not fork-safe.
     try:
         with ProcessPoolExecutor(
             os.cpu_count(),
             get_context("forkserver"),
             signal.signal,
-            (signal.SIGINT, signal.SIG_DFL),  # Ctrl-C ends a task without a traceback
+            (signal.SIGINT, signal.SIG_DFL),  # Exit on Ctrl-C without a traceback.
         ) as pool:
             yield pool.map
     except BrokenProcessPool:
@@ -55,12 +55,12 @@ def processes(_: str) -> Iterator[Run]:
 
 @contextmanager
 def dask(address: str) -> Iterator[Run]:
-    """``address``: the scheduler's; "" starts one here."""
+    """Run tasks on the Dask scheduler at ``address``, or on a local one if it is empty."""
     config: Any = import_module("dask.config")  # optional
     distributed: Any = import_module("distributed")
     here = {"processes": True, "threads_per_worker": 1, "dashboard_address": None}
     with (
-        TemporaryDirectory() as scratch,  # else Dask would leave a folder behind
+        TemporaryDirectory() as scratch,  # Otherwise Dask leaves a directory behind.
         config.set({"temporary-directory": scratch, "scheduler-address": None}),
         distributed.Client(**({"address": address} if address else here)) as client,
     ):
@@ -74,7 +74,7 @@ def dask(address: str) -> Iterator[Run]:
 
 @contextmanager
 def spark(address: str) -> Iterator[Run]:
-    """``address``: the master's; "" uses all processors here."""
+    """Run tasks on the Spark master at ``address``, or on all local cores if it is empty."""
     sql: Any = import_module("pyspark.sql")  # optional
     # The driver and the executors need the same Python.
     os.environ.setdefault("PYSPARK_PYTHON", sys.executable)
@@ -94,14 +94,14 @@ def spark(address: str) -> Iterator[Run]:
 
 @contextmanager
 def ray(address: str) -> Iterator[Run]:
-    """``address``: the cluster's; "" starts one here."""
+    """Run tasks on the Ray cluster at ``address``, or on a local one if it is empty."""
     client: Any = import_module("ray")  # optional
     # Without an address, Ray would join any cluster that it finds.
     client.init(address or "local", log_to_driver=False, logging_level=logging.ERROR)
     try:
 
         def run(task: Callable[[Any], Any], names: Sequence[Any]) -> Iterator[Any]:
-            def call(name: Any) -> Any:  # Ray accepts functions only, no other callables
+            def call(name: Any) -> Any:  # Ray only accepts plain functions.
                 return task(name)
 
             remote_call = client.remote(call)

@@ -1,4 +1,4 @@
-"""Find modules that an app imports only inside its functions, before any of them runs."""
+"""Check the imports inside an app's functions, to detect missing modules before the job starts."""
 
 from __future__ import annotations
 
@@ -8,13 +8,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from importlib.util import find_spec
 
-#: Statements whose parts may never run, or may handle a missing module themselves.
+#: Imports inside these constructs are ignored, because they may never run or may have a fallback.
 CONDITIONAL = (ast.If, ast.IfExp, ast.Try, ast.While)
 
 
 def missing(tree: ast.Module, functions: Iterable[str]) -> ImportError | None:
-    """Return the error of the first import that these functions, or those they call, will fail at.
-    Its ``lineno`` is that of the import."""
+    """Look for an import that would fail in ``functions`` or in any function they call.
+
+    Returns an ImportError with ``lineno`` set to the line of the import, or None.
+    """
     definitions: dict[str, list[ast.stmt]] = defaultdict(list)
     for statement in tree.body:
         for name in _defined(statement):

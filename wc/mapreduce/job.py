@@ -1,11 +1,13 @@
-"""A map-reduce job, its two kinds of tasks, and its folder; all that an engine needs.
+"""Engine-independent map and reduce tasks.
 
-The folder is on a file system that all workers share. While the job runs, it has a file for each
-map task, under the task's name, with a sorted run for each reduce task; `notes`, with times and
-repetitions of the tasks; and `output`, which gets the output's name once it is complete.
+Each job has a working directory on a file system shared by all workers. It contains:
 
-A task may run several times, also at once. The first run to end gives the file its name; later runs
-compare their file with it. This exposes apps that are not deterministic.
+- One file per map task, named after the task, with a sorted run for each reduce task.
+- `notes`, which records every attempt at each task and how long it took.
+- `output`, which is moved to the final output path once it is complete.
+
+A task can run more than once, even concurrently. The first attempt to finish moves its file into
+place. Later attempts compare their output with that file, which detects nondeterministic apps.
 """
 
 from __future__ import annotations
@@ -28,25 +30,29 @@ from wc.core.files import atomic_file, json_lines
 from wc.jobs.manifests.splits import Split
 from wc.mapreduce import runs
 from wc.mapreduce.app import FAILURES, App, load
-from wc.mapreduce.encoding import decode, decode_again, require_encodable
-from wc.mapreduce.map_output import MOST_BYTES, MapOutput, integer
+from wc.mapreduce.encoding import decode, decode_cached, require_encodable
+from wc.mapreduce.map_output import MAX_BYTES, MapOutput, integer
 from wc.mapreduce.output import PART, line
 from wc.mapreduce.readers import records
 from wc.mapreduce.runs import DamagedRun
 
-#: Counters of a task by name, such as "records"; those of several tasks are added up.
+#: A task's named counters, such as "records". They are summed across tasks.
 Counters = Counter[str]
-#: Prefix of counters for skipped records; the rest of the name says why the app failed.
-LEFT_OUT = "left out: "
-#: Maximum number of map tasks that a reduce task runs again, for lost or damaged files.
-MOST_REDONE = 1000
+#: The counter name prefix for skipped records. The rest of the name is the error message.
+SKIPPED_PREFIX = "left out: "
+#: How many map tasks a reduce task may rerun to replace missing or corrupt files.
+MAX_RERUNS = 1000
 
 
 @dataclass(frozen=True)
 class MapReduceJob:
-    """``splits``: by the name of their map task. ``source``: content of the app's file;
-    ``app_path``: its path, for messages. ``most_bad``: number of records for which the app may
-    fail, in each map task."""
+    """Everything an engine needs to run a job's tasks.
+
+    - ``app_path``: the path to the app, for use in messages.
+    - ``source``: the app's source code.
+    - ``splits``: the input splits, keyed by map task name.
+    - ``most_bad``: how many bad records each map task may skip.
+    """
 
     app_path: str
     source: str
@@ -62,16 +68,16 @@ class MapReduceJob:
         return load(self.app_path, self.source, self.arguments, self.reader)
 
     def __getstate__(self) -> dict[str, object]:
-        """Leave out the app: other processes load it themselves."""
+        """Exclude the loaded app when pickling. Each process loads its own copy."""
         return {name: value for name, value in vars(self).items() if name != "app"}
 
     @property
     def output(self) -> Path:
-        """Folder of the files that reduce tasks write."""
+        """The directory that reduce tasks write to."""
         return self.folder / "output"
 
     def make_folder(self) -> None:
-        """Create the job's folder. Raises OSError."""
+        """Create the job's working directory. Raises OSError on failure."""
         for name in ("output", "notes"):
             (self.folder / name).mkdir(parents=True)
         for folder in (self.folder, self.folder.parent):
@@ -80,10 +86,12 @@ class MapReduceJob:
     def map(
         self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
     ) -> Counters:
-        """Run a map task; with ``again``, replace its file, which is lost or damaged. For
-        ``on_file`` see ``records``. Raises AppError, OSError, BadInput.
+        """Run a map task and return its counters.
 
-        The counters are records, skipped records, and bytes for each reduce task."""
+        The counters track the records read, the records skipped and the bytes written for each
+        reduce task. Set ``again`` to replace a missing or corrupt output file. ``on_file`` is
+        passed to ``records``. May raise AppError, OSError or BadInput.
+        """
         counted: Counters = Counter()
         app, number = self.app, 0
         with self._task(name, self.folder / name, again=again) as (file, scratch):
@@ -97,8 +105,8 @@ class MapReduceJob:
                     failure = app.map_failure(error, key)
                     if counted.total() >= self.most_bad:
                         raise failure from error
-                    counted[f"{LEFT_OUT}{failure}"] += 1
-                if made.size > MOST_BYTES:
+                    counted[f"{SKIPPED_PREFIX}{failure}"] += 1
+                if made.size > MAX_BYTES:
                     made.limit()
             counted["records"] = number
             for number, size in enumerate(made.write(file)):
@@ -106,11 +114,12 @@ class MapReduceJob:
         return +counted
 
     def reduce(self, number: int) -> Counters:
-        """Run a reduce task. Map tasks whose files are lost or damaged, and no others, run again.
-        Raises AppError, OSError, DamagedRun.
+        """Run a reduce task and return a counter with the number of lines written.
 
-        The counter is lines of the output."""
-        for _ in range(MOST_REDONE):
+        If a map task's output is missing or corrupt, only that map task is rerun. May raise
+        AppError, OSError or DamagedRun.
+        """
+        for _ in range(MAX_RERUNS):
             try:
                 return self._reduce(number)
             except DamagedRun as error:
@@ -127,7 +136,7 @@ class MapReduceJob:
             made = [runs.read(self.folder / task, number) for task in self.splits]
             for encoded, pairs in groupby(runs.merge(made, scratch), key=itemgetter(0)):
                 key = decode(encoded)
-                for value in self.app.reduce(key, map(decode_again, map(itemgetter(1), pairs))):
+                for value in self.app.reduce(key, map(decode_cached, map(itemgetter(1), pairs))):
                     file.write(line(key, value))
                     lines += 1
         return +Counter(lines=lines)
@@ -136,8 +145,12 @@ class MapReduceJob:
     def _task(
         self, name: str, path: Path, *, again: bool = False
     ) -> Iterator[tuple[BinaryIO, Path]]:
-        """Yield a file to write, which becomes ``path``, and a folder for temporary files."""
-        is_output = path.parent == self.output  # a lost file of a map task is made again
+        """Yield an output file and a scratch directory for one attempt at a task.
+
+        On success, the file is moved to ``path`` unless an earlier attempt already produced it.
+        """
+        # Only final output needs syncing. Map output can be regenerated.
+        is_output = path.parent == self.output
         began, scratch = time.monotonic(), self.folder / f"scratch-{secrets.token_hex(8)}"
         scratch.mkdir()
         try:
@@ -146,7 +159,7 @@ class MapReduceJob:
             same = True
             if path.exists() and not again:
                 same = filecmp.cmp(scratch / name, path, shallow=False)
-                again = not (same or is_output or runs.is_whole(path, self.reduces))
+                again = not (same or is_output or runs.is_intact(path, self.reduces))
             if again or not path.exists():
                 (scratch / name).rename(path)
             if is_output:
@@ -158,20 +171,25 @@ class MapReduceJob:
             shutil.rmtree(scratch, ignore_errors=True)
 
     def notes(self) -> dict[str, list[dict[str, float]]]:
-        """Return a list of runs for each task: its seconds; ``same``: the file equals that of the
-        first run; ``again``: the run replaced a lost or damaged file."""
+        """Return the recorded attempts for each task.
+
+        Each attempt has the keys ``seconds`` (its duration), ``same`` (whether its output matched
+        the first attempt's) and ``again`` (whether it replaced a missing or corrupt file).
+        """
         with suppress(FileNotFoundError):
             return {
                 path.name: notes
                 for path in sorted((self.folder / "notes").iterdir())
-                if (notes := list(json_lines.read(path)))  # a power cut may leave none
+                if (notes := list(json_lines.read(path)))  # may be empty after a power cut
             }
         return {}
 
 
 def _checked(pairs: Iterable[Any], app: App) -> list[tuple[Any, Any]]:
-    """Run a record's map to its end, and return its pairs if all are good: a record that is skipped
-    must leave none."""
+    """Collect and validate all of a record's pairs before any of them are used.
+
+    This ensures that a skipped record leaves no partial output.
+    """
     checked = [(key, value) for key, value in pairs]
     for key, value in checked:
         require_encodable(key)

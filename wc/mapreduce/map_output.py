@@ -1,6 +1,7 @@
-"""The output of a map task: pairs by key in memory, and sorted runs in files beyond its limit.
+"""Buffer a map task's output in memory, spilling sorted runs to disk when it grows too large.
 
-The limit depends on the pairs alone, not on time or machine: a repeated task must write the same.
+The decision to spill depends only on the data, never on timing or the machine, because rerunning a
+task must produce identical output.
 """
 
 from __future__ import annotations
@@ -18,41 +19,44 @@ from wc.mapreduce.app import App
 from wc.mapreduce.encoding import NotEncodable, decode, encode, plain
 from wc.mapreduce.runs import Blocks, Pair
 
-#: Approximate memory limit for pairs, in bytes; it is checked after each record.
-MOST_BYTES = 96 << 20
-#: Bytes of memory for an item of a list, an object, and a key with its list.
+#: The approximate memory limit for buffered pairs, in bytes. It is checked after each record.
+MAX_BYTES = 96 << 20
+#: Estimated memory use, in bytes, of a list item, an object, and a dict key with its list.
 ITEM, OBJECT, KEY = 8, 60, 250
-#: For lists of one of these types, Python's order is that of the encodings.
+#: A list that contains just one of these types can be sorted without encoding its values.
 ORDERED = ({int}, {str}, {bytes})
 
 
 def partition_of(key: bytes, reduces: int) -> int:
-    """Return the number of the reduce task for an encoded key; the same in every process."""
+    """Return the index of the reduce task for an encoded key. This is stable across processes."""
     return zlib.crc32(key) % reduces
 
 
 class MapOutput:
-    """The pairs of a map task; ``folder`` is for the runs that do not fit into memory."""
+    """Collects a map task's output pairs, spilling to ``folder`` if they don't fit in memory."""
 
     def __init__(self, app: App, reduces: int, folder: Path) -> None:
         self._app = app
         self._reduces = reduces
         self._folder = folder
         self._groups: dict[str | bytes, list[Any]] = {}
-        """Values by key: str keys as they are, others encoded, as 1 == 1.0 in a dict."""
+        """Values grouped by key. Non-string keys are encoded so that 1 and 1.0 stay distinct."""
         self._sums: defaultdict[str | bytes, int] = defaultdict(int)
-        """The sum of the values by key, instead of ``_groups``, if the app adds."""
+        """The running total for each key. Replaces ``_groups`` if the app uses `combine = sum`."""
         self.size = 0
         """Approximate size of the pairs in memory, in bytes."""
         self._spilled: list[Path] = []
 
     def add(self, pairs: Iterable[tuple[Any, Any]]) -> None:
-        """Add a record's pairs. Raises NotEncodable, and what the iterable raises."""
+        """Buffer the pairs produced for one record.
+
+        Raises NotEncodable for an unsupported key or value. Exceptions from ``pairs`` propagate.
+        """
         if self._app.adds:
             self._add_up(pairs)
             return
-        groups, size = self._groups, self.size  # locals: most of a task's time is spent here
-        last: Any = pairs  # no value; often one object is the value of many pairs
+        groups, size = self._groups, self.size  # Use locals, because this is the task's hot loop.
+        last: Any = pairs  # A sentinel. Consecutive pairs often share the same value object.
         for key, value in pairs:
             if value is not last:
                 last, item = value, value
@@ -75,7 +79,7 @@ class MapOutput:
         self.size = size
 
     def _add_up(self, pairs: Iterable[tuple[Any, int]]) -> None:
-        """Add a record's pairs to the sums."""
+        """Add each value to the running total for its key."""
         sums, before = self._sums, len(self._sums)
         for key, value in pairs:
             if type(value) is not int:
@@ -85,15 +89,17 @@ class MapOutput:
             self.size += new * (KEY + ITEM) + sum(map(len, islice(reversed(sums), new)))
 
     def limit(self) -> None:
-        """Free memory: combine the pairs, and write them to a file if too many are left. Call this
-        between two records, once ``size`` exceeds MOST_BYTES. Raises AppError, OSError."""
+        """Free memory by combining pairs, then spill them to disk if that was not enough.
+
+        Call this between records once ``size`` exceeds MAX_BYTES. May raise AppError or OSError.
+        """
         self._combine()
         if self._app.combines and not self._app.adds:
             self.size = sum(
                 KEY + len(name) + sum(map(_size_of, values))
                 for name, values in self._groups.items()
             )
-        if self.size > MOST_BYTES // 2:
+        if self.size > MAX_BYTES // 2:
             self._spilled.append(self._folder / f"spilled-{len(self._spilled)}")
             with self._spilled[-1].open("wb") as file:
                 runs.write(file, self._parts())
@@ -110,7 +116,7 @@ class MapOutput:
         self._groups = {name: values for name, values in self._groups.items() if values}
 
     def _parts(self) -> Iterator[Iterable[Pair]]:
-        """Yield the sorted pairs of each reduce task."""
+        """Yield the sorted pairs for each reduce task in turn."""
         parts: list[list[tuple[bytes, Any]]] = [[] for _ in range(self._reduces)]
         pairs: Mapping[str | bytes, Any] = self._sums if self._app.adds else self._groups
         for name, values in pairs.items():
@@ -121,7 +127,7 @@ class MapOutput:
             yield self._encoded(part)
 
     def _encoded(self, part: Iterable[tuple[bytes, Any]]) -> Iterator[Pair]:
-        """Yield the pairs of keys with a list of values or, if the app adds, a sum."""
+        """Yield encoded pairs from (key, values) items, or (key, total) with `combine = sum`."""
         adds = self._app.adds
         for key, values in part:
             try:
@@ -132,11 +138,14 @@ class MapOutput:
                 else:
                     for value in sorted(map(encode, values)):
                         yield key, value
-            except NotEncodable as error:  # an integer: its size is not looked at before
+            except NotEncodable as error:  # Oversized integers are not detected until now.
                 raise self._app.failure("map", error, f"key {decode(key)!r}") from error
 
     def write(self, file: BinaryIO) -> list[int]:
-        """Write all pairs. Return the bytes of each part. Raises AppError, OSError."""
+        """Write all pairs to ``file`` and return the number of bytes for each reduce task.
+
+        May raise AppError or OSError.
+        """
         self._combine()
         parts = self._parts()
         if self._spilled:
@@ -149,7 +158,7 @@ class MapOutput:
 
 
 def integer(value: Any) -> int:
-    """Return a value that `combine = sum` may add up, as an int. Raises TypeError."""
+    """Convert a value to an int for `combine = sum`. Raises TypeError if it is not an integer."""
     number = plain(value)
     if type(number) is not int:
         raise TypeError(f"`combine = sum` requires int values, got {type(value).__name__}.")

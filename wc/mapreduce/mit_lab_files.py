@@ -1,9 +1,9 @@
-"""Readable copies of the intermediate files, with the names and formats of the first MIT lab:
+"""Write human-readable intermediate files, named and formatted as in MIT's MapReduce lab.
 
-mrtmp.F-M        the text of map task M's split
-mrtmp.F-M-R      its pairs for reduce task R, a line each: {"Key": ..., "Value": ...}
-mrtmp.F-res-R    the output of reduce task R, likewise
-mrtmp.F          the whole output, sorted by key: `key: value`
+mrtmp.F-M        The input text for map task M.
+mrtmp.F-M-R      Map task M's output for reduce task R, one {"Key": ..., "Value": ...} per line.
+mrtmp.F-res-R    The output of reduce task R, in the same format.
+mrtmp.F          The complete output as `key: value` lines, sorted by key.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from wc.mapreduce.output import PART, fields
 from wc.mapreduce.readers import records
 
 
-def write_between(job: MapReduceJob, folder: Path) -> None:
-    """Write the map tasks' texts and pairs. Raises OSError."""
+def write_intermediate(job: MapReduceJob, folder: Path) -> None:
+    """Write each map task's input and output to ``folder``. Raises OSError on failure."""
     for name, split in job.splits.items():
         path = folder / f"{_prefix(job)}-{name}"
         path.write_text("".join(text for _, text in records(split, "chunk")), "utf-8")
@@ -33,7 +33,7 @@ def write_between(job: MapReduceJob, folder: Path) -> None:
 
 
 def write_results(job: MapReduceJob, folder: Path) -> None:
-    """Write the output of the reduce tasks. Raises OSError."""
+    """Write the output of the reduce tasks to ``folder``. Raises OSError on failure."""
     rows = []
     for number in range(job.reduces):
         lines = (job.output / PART.format(number)).read_bytes().decode(errors="replace").split("\n")

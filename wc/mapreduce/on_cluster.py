@@ -1,4 +1,4 @@
-"""Rebuild a map-reduce job on the cluster from its specification and its replicas."""
+"""Reconstruct a map-reduce job from the specification and manifests stored on the replicas."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ def map_task(origin: str, seq: int) -> str:
 
 
 def find_spec(name: str, replicas: ReplicaSet) -> tuple[str, JobSpec]:
-    """Return a replica that knows the job, and the job's specification. Raises LookupError."""
+    """Look up a job on the replicas and return (replica name, job specification).
+
+    Raises LookupError if no reachable replica has the job.
+    """
     for replica, specs in replicas.ask_all(lambda replica: replica.registry.jobs()).items():
         for spec in specs:
             if spec.name == name:
@@ -35,8 +38,10 @@ def find_spec(name: str, replicas: ReplicaSet) -> tuple[str, JobSpec]:
 
 
 def splits_of(job: str, replicas: ReplicaSet) -> dict[str, Split]:
-    """Return the splits of an ended job by their map tasks' names. Raises LookupError if no replica
-    that answers has them."""
+    """Return a finished job's splits, keyed by map task name.
+
+    Raises LookupError if no reachable replica has them.
+    """
     return {
         map_task(origin, seq): split
         for origin in find_spec(job, replicas)[1].origins

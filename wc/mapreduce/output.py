@@ -1,8 +1,10 @@
-"""An output: a folder with a part for each reduce task, and _SUCCESS, which marks it as complete.
+"""Format and publish a job's output.
 
-A line is the key, a tab, and the value; each item of a tuple is a field. A line end in a field is
-written as \\n, and a tab in a key that a value follows as \\t. An output may be a URL: then the
-parts are uploaded first, and _SUCCESS last.
+The output is a directory with one part file per reduce task and a _SUCCESS file that marks it as
+complete. If the destination is a URL, the parts are uploaded first and _SUCCESS last.
+
+Each line contains a key and a value separated by a tab. Tuples are flattened into one field per
+item. Newlines in a field are escaped as \\n. Tabs in a key are escaped as \\t if a value follows.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ PART, SUCCESS = "part-{:05}", "_SUCCESS"
 
 
 def line(key: Any, value: Any) -> bytes:
-    row, tabs = "", 0  # most lines are simple, and made at once
+    row, tabs = "", 0  # Try a fast path for the most common types first.
     if type(key) is str and type(value) is int:
         row, tabs = f"{key}\t{value}", 1
     elif type(key) is str and type(value) is tuple and set(map(type, value)) == {str}:
@@ -42,7 +44,7 @@ def line(key: Any, value: Any) -> bytes:
 
 
 def fields(value: Any) -> tuple[bytes, ...]:
-    """Return a key's or value's fields; none for an empty tuple."""
+    """Flatten a key or value into output fields. An empty tuple produces no fields."""
     if isinstance(value, str):
         return (value.encode("utf-8", "surrogateescape"),)
     if isinstance(value, tuple):
@@ -51,7 +53,7 @@ def fields(value: Any) -> tuple[bytes, ...]:
 
 
 def require_possible(output: str) -> None:
-    """Raise OSError if the output exists, or if its folder cannot be written."""
+    """Raise OSError if the output already exists or its parent directory is not writable."""
     name = f"--output {printable(output)}"
     if storage.is_url(output):
         system, path = storage.filesystem(output)
@@ -72,7 +74,7 @@ def require_possible(output: str) -> None:
 
 
 def publish(folder: Path, output: str) -> None:
-    """Rename or upload a folder with all parts to the output. Raises OSError."""
+    """Move or upload the finished parts in ``folder`` to ``output``. Raises OSError on failure."""
     if storage.is_url(output):
         system, name = storage.filesystem(output)
         for part in sorted(folder.glob(PART.format(0)[:-5] + "*")):
@@ -84,14 +86,14 @@ def publish(folder: Path, output: str) -> None:
     try:
         folder.rename(output)
     except OSError as error:
-        if error.errno != errno.EXDEV:  # another file system
+        if error.errno != errno.EXDEV:  # EXDEV means the output is on another file system.
             raise
         _copy(folder, Path(output))
     sync_folder(Path(output).absolute().parent)
 
 
 def _copy(folder: Path, output: Path) -> None:
-    """Copy a folder of files. The copy appears once it is complete. Raises OSError."""
+    """Atomically copy a flat directory to ``output``. Raises OSError on failure."""
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
     unfinished.mkdir()
     try:
@@ -105,7 +107,7 @@ def _copy(folder: Path, output: Path) -> None:
 
 
 def digests(output: str) -> dict[str, str]:
-    """Return the SHA-256 of each part, by name. Raises OSError."""
+    """Return the SHA-256 hash of each part file, keyed by name. Raises OSError on failure."""
     if storage.is_url(output):
         system, name = storage.filesystem(output)
         files = {

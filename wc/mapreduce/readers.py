@@ -1,13 +1,13 @@
-"""Readers, which turn a split into records of a key and a text.
+"""Readers that turn a split into (key, text) records.
 
-lines           one record per line: (path, byte offset), and the line without its end
-numbered-lines  the same with the line's number, from 1; a file is one split
-file            one record per file: its path and its text
-chunk           one record per split: (path, byte offset), and whole lines
+lines           One record per line, without the line ending. The key is (path, byte offset).
+numbered-lines  Like `lines`, but the key is (path, 1-based line number). Files are never split.
+file            One record per file. The key is the path.
+chunk           One record per split, containing whole lines. The key is (path, byte offset).
 
-A line belongs to the split in which it begins, so splits may be cut anywhere. A line ends at "\\n"
-or "\\r\\n", in a file without "\\n" at "\\r"; texts have "\\n" alone. Text is UTF-8, and byte order
-marks are left out. Compressed files are decompressed.
+A line belongs to the split where it starts, so split boundaries can fall anywhere. Lines end with
+"\\n" or "\\r\\n" (or "\\r" if the file contains no "\\n"), and all endings are normalized to "\\n".
+Input must be UTF-8. Byte order marks are removed, and compressed files are decompressed.
 """
 
 from __future__ import annotations
@@ -25,21 +25,25 @@ from wc.inputs.not_utf8 import explain
 from wc.inputs.split_reader import BadInput, open_split
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
 
-#: Bytes that are read at once for lines.
+#: How many bytes the line readers read at a time.
 BLOCK_BYTES = 64 << 10
-#: A key and a text.
+#: A (key, text) pair.
 Record = tuple[Any, str]
 
 
 class _NotUtf8(Exception):
-    """Its argument is the offset of an invalid byte."""
+    """The input is not valid UTF-8. The argument is the offset of the invalid byte."""
 
 
 def records(
     split: Split, reader: str, on_file: Callable[[str], object] = lambda _: None
 ) -> Iterator[Record]:
-    """Yield a split's records. ``on_file`` is called with the path of each file that shares the
-    split, before it is read. Raises OSError, also for a file that has changed, and BadInput."""
+    """Yield the records in a split.
+
+    If the split consists of several small files, ``on_file`` is called with each path before the
+    file is read. Raises OSError if a file is unreadable or has changed, and BadInput if its
+    contents are invalid.
+    """
     if isinstance(split, SharedSplit):
         for path, size, mtime_ns in split.files:
             on_file(path)
@@ -56,8 +60,8 @@ def records(
             begin += len(file.readline()) - 1
         elif split.compression == "mark":
             begin = file.seek(len(encodings.MARK))
-            end = max(end, begin + 1)  # the first line begins in the first split, however short
-        name = without_secret(split.path)  # keys may get into the output
+            end = max(end, begin + 1)  # Even a tiny first split owns the first line.
+        name = without_secret(split.path)  # Keys can end up in the output.
         try:
             yield from READERS[reader](file, name, begin, end)
         except _NotUtf8 as error:
@@ -65,7 +69,7 @@ def records(
 
 
 def place(key: Any, reader: str) -> str:
-    """Describe the position of the record with this key, for messages."""
+    """Format a record's position in the input for use in error messages."""
     if reader == "file":
         return printable(key)
     return f"{printable(key[0])}, {'line' if reader == 'numbered-lines' else 'byte'} {key[1]}"
@@ -103,7 +107,7 @@ def _chunk(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Recor
 
 
 def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
-    """Read so many bytes, and the rest of the last line; all for -1."""
+    """Read ``size`` bytes and continue to the end of the line. A size of -1 reads everything."""
     block = file.read(size)
     if block and block[-1:] != b"\n":
         block += file.readline()
@@ -112,7 +116,7 @@ def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
 
 
 def _clean(text: str) -> str:
-    """Return the text with lines that end in \\n, and without the marks of joined files."""
+    """Normalize line endings and remove any byte order marks left by concatenating files."""
     return text.replace("\r\n", "\n").replace("\ufeff", "")
 
 
@@ -129,5 +133,5 @@ READERS: dict[str, Callable[[BinaryIO, str, int, int], Iterator[Record]]] = {
     "file": _file,
     "chunk": _chunk,
 }
-#: Readers for which a file may be cut into splits.
+#: The readers that allow a file to be divided into multiple splits.
 SPLITTABLE = ("lines", "chunk")

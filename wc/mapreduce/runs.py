@@ -1,7 +1,7 @@
-"""Runs: files of sorted pairs, for reduce tasks, or for pairs beyond the memory limit.
+"""Read, write and merge sorted runs of pairs, which store map output and data spilled to disk.
 
-A file has a part for each reduce task, in blocks with checksums, and at its end a list of the
-parts' offsets. So damage is noticed before the pairs are used.
+A file contains one part per reduce task, followed by a list of their offsets. Parts are made up of
+checksummed blocks, so corruption is detected before any bad data is used.
 """
 
 from __future__ import annotations
@@ -16,27 +16,30 @@ from typing import BinaryIO
 
 import msgspec
 
-#: An encoded key with an encoded value.
+#: An encoded (key, value) pair.
 Pair = tuple[bytes, bytes]
-#: A sorted run, a list of pairs at a time.
+#: A sorted run, as an iterator over blocks of pairs.
 Blocks = Iterator[list[Pair]]
 
-#: Header of a block and of the list of offsets: its size in bytes, and its checksum.
+#: The header before each block and the offset list, containing a size in bytes and a checksum.
 HEAD = struct.Struct(">II")
-#: Last bytes of a file: the size of the list of offsets with its header, in bytes.
+#: The file trailer, containing the size in bytes of the offset list and its header.
 TAIL = struct.Struct(">I")
-#: Approximate size of a block, in bytes, and its maximum number of pairs: a small pair takes 150
-#: bytes of memory.
+#: The target block size in bytes, and the maximum number of pairs per block. The second limit is
+#: needed because even a small pair takes 150 bytes in memory.
 BLOCK_BYTES, BLOCK_PAIRS = 64 << 10, 1000
-#: Maximum number of runs to merge at once: each has an open file and a block in memory.
-MOST_RUNS = 200
+#: The maximum number of runs to merge at once. Each run needs an open file and a block in memory.
+MAX_RUNS = 200
 _pairs = msgspec.msgpack.Decoder(list[Pair])
 _offsets = msgspec.msgpack.Decoder(list[int])
 
 
 class DamagedRun(BaseException):
-    """A file is lost or damaged. Derives from BaseException, so that an app's `except Exception`
-    around its loop over the values cannot swallow it."""
+    """An intermediate file is missing or corrupt.
+
+    This derives from BaseException so that an app cannot swallow it with `except Exception` while
+    iterating over its values.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -47,7 +50,7 @@ class DamagedRun(BaseException):
 
 
 def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
-    """Write sorted parts. Return the bytes of each. Raises OSError."""
+    """Write sorted parts to ``file`` and return their sizes in bytes. May raise OSError."""
     offsets = [0]
     for part in parts:
         size, pairs, number = offsets[-1], iter(part), 16
@@ -67,7 +70,7 @@ def _write(file: BinaryIO, content: bytes) -> int:
 
 
 def read(path: Path, part: int) -> Blocks:
-    """Yield the blocks of a part. Raises DamagedRun."""
+    """Yield the blocks in one part of a file. Raises DamagedRun if it is missing or corrupt."""
     try:
         with path.open("rb") as file:
             file.seek(-TAIL.size, 2)
@@ -80,8 +83,8 @@ def read(path: Path, part: int) -> Blocks:
         raise DamagedRun(path) from error
 
 
-def is_whole(path: Path, parts: int) -> bool:
-    """Return False if a file is lost or damaged."""
+def is_intact(path: Path, parts: int) -> bool:
+    """Return whether the file exists and all its checksums are valid."""
     try:
         return all(block for part in range(parts) for block in read(path, part))
     except DamagedRun:
@@ -97,20 +100,25 @@ def _read(file: BinaryIO) -> bytes:
 
 
 def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
-    """Merge sorted runs; ``folder`` is for intermediate runs. Raises DamagedRun."""
+    """Merge sorted runs, using ``folder`` for temporary files if there are too many for one pass.
+
+    Raises DamagedRun if a file is missing or corrupt.
+    """
     for number in range(len(runs)):
-        if len(runs) <= MOST_RUNS:
+        if len(runs) <= MAX_RUNS:
             break
         path = folder / f"merged-{number}"
         with path.open("wb") as file:
-            write(file, [_merge(runs[:MOST_RUNS])])
-        runs = [*runs[MOST_RUNS:], read(path, 0)]
+            write(file, [_merge(runs[:MAX_RUNS])])
+        runs = [*runs[MAX_RUNS:], read(path, 0)]
     yield from _merge(runs)
 
 
 def _merge(runs: Iterable[Blocks]) -> Iterator[Pair]:
-    """Merge runs by blocks: sort all pairs up to the lowest end of a block at once. This takes a
-    quarter of the time of heapq.merge."""
+    """Merge sorted runs a block at a time, which is four times as fast as heapq.merge.
+
+    Each round finds the block that ends first, then sorts and yields all pairs up to that point.
+    """
     heads = [(block, run) for run in runs if (block := next(run, []))]
     while heads:
         end = min(block[-1] for block, _ in heads)

@@ -1,4 +1,4 @@
-"""Figures and warnings of a job, for people and programs."""
+"""Statistics and warnings for a finished map-reduce job."""
 
 from __future__ import annotations
 
@@ -6,18 +6,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any
 
-from wc.mapreduce.job import LEFT_OUT, Counters
+from wc.mapreduce.job import SKIPPED_PREFIX, Counters
 
-#: Warn of a reduce task that takes more than SLOW times the median, and more than SLOW_SECONDS.
+#: Warn if a reduce task takes longer than both SLOW times the median and SLOW_SECONDS.
 SLOW, SLOW_SECONDS = 2.0, 1.0
 
 
 def figures(
     counted: Counters, notes: Mapping[str, Sequence[Mapping[str, float]]]
 ) -> dict[str, Any]:
-    """Return ``lines`` of the output, ``records`` read, ``shuffled`` bytes, reasons for which
-    records were ``skipped``, ``slowest``: [reduce task, seconds, median seconds], tasks whose runs
-    ``differ``, and tasks that ran ``again`` because their files were lost or damaged."""
+    """Compute a job's statistics from its counters and task attempts.
+
+    - ``lines``: the number of lines written.
+    - ``records``: the number of records read.
+    - ``shuffled``: the number of bytes passed from map tasks to reduce tasks.
+    - ``skipped``: the error message for each skipped record.
+    - ``slowest``: the slowest reduce task, as [name, seconds, median seconds].
+    - ``differ``: tasks that produced different results when rerun.
+    - ``again``: tasks that were rerun because their output was missing or corrupt.
+    """
     times = {name: min(float(run["seconds"]) for run in runs) for name, runs in notes.items()}
     reduces = {name: seconds for name, seconds in times.items() if name.startswith("part-")}
     slowest = max(reduces, key=reduces.__getitem__, default=None)
@@ -25,8 +32,12 @@ def figures(
         "lines": counted["lines"],
         "records": counted["records"],
         "shuffled": sum(size for name, size in counted.items() if name.startswith("part-")),
-        "skipped": [name.removeprefix(LEFT_OUT) for name in counted if name.startswith(LEFT_OUT)],
-        "slowest": slowest and [slowest, reduces[slowest], round(median(reduces.values()), 3)],
+        "skipped": [
+            name.removeprefix(SKIPPED_PREFIX) for name in counted if name.startswith(SKIPPED_PREFIX)
+        ],
+        "slowest": [slowest, reduces[slowest], round(median(reduces.values()), 3)]
+        if slowest
+        else None,
         "differ": [name for name, runs in notes.items() if not all(run["same"] for run in runs)],
         "again": [name for name, runs in notes.items() if any(run["again"] for run in runs)],
     }

@@ -6,9 +6,9 @@ const date = (seconds) => new Date(seconds * 1000);
 
 // Build a worker's activity lane, with a band for each fault and a bar for each batch of splits.
 function lane(name, status) {
-  const made = make("div", "", "lane");
+  const node = make("div", "", "lane");
   const bar = (from, to, title) => {
-    const span = made.appendChild(make("span"));
+    const span = node.appendChild(make("span"));
     span.style.right = `${(100 * (status.at - to)) / LANE_SECONDS}%`;
     span.style.width = `${(100 * (to - from)) / LANE_SECONDS}%`;
     span.title = title;
@@ -22,7 +22,7 @@ function lane(name, status) {
     const title = `${plural(splits, "split")} in ${Math.round(1000 * (to - from))} ms`;
     bar(from, to, title).className = "batch";
   }
-  return made;
+  return node;
 }
 
 function draw(id, series, shapes) {

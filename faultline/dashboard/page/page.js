@@ -13,16 +13,16 @@ const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny)
 const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
 
 function make(name, text = "", kind = "") {
-  const made = document.createElement(name);
-  made.textContent = text;
-  if (kind) made.className = kind;
-  return made;
+  const node = document.createElement(name);
+  node.textContent = text;
+  if (kind) node.className = kind;
+  return node;
 }
 
 function button(text, run) {
-  const made = make("button", text);
-  made.dataset.run = run;
-  return made;
+  const node = make("button", text);
+  node.dataset.run = run;
+  return node;
 }
 
 // Label a button with the command it runs.
@@ -39,25 +39,25 @@ async function run(command, pressed) {
   note(`${program} ${command}`);
   // Show the latest output next to its button. The Commands panel keeps the full history.
   document.querySelector("output")?.remove();
-  const beside = make("output", "running");
-  pressed.after(beside);
-  const tell = (text, hasFailed) => {
-    beside.textContent = text;
-    beside.className = hasFailed ? "bad" : "";
-    beside.scrollTop = beside.scrollHeight;
+  const output = make("output", "running");
+  pressed.after(output);
+  const report = (text, hasFailed) => {
+    output.textContent = text;
+    output.className = hasFailed ? "bad" : "";
+    output.scrollTop = output.scrollHeight;
     note(text);
   };
   try {
-    const answer = await fetch("run", {
+    const response = await fetch("run", {
       method: "POST",
       headers: {"content-type": "application/json", "x-token": token},
       body: JSON.stringify({run: command}),
     });
-    if (answer.status === 403) throw new Error(await answer.text());
-    const {code, text} = await answer.json();
-    tell(`${text.trim()}${code ? ` (exit code ${code})` : ""}`, code);
+    if (response.status === 403) throw new Error(await response.text());
+    const {code, text} = await response.json();
+    report(`${text.trim()}${code ? ` (exit code ${code})` : ""}`, code);
   } catch (error) {
-    tell(`Cannot run the command: ${error.message}`, true);
+    report(`Cannot run the command: ${error.message}`, true);
   }
   pressed.disabled = false;
 }
@@ -133,10 +133,10 @@ function showLinks(status) {
   const picture = element("picture");
   picture.replaceChildren();
   const draw = (name, values, text = "") => {
-    const made = document.createElementNS("http://www.w3.org/2000/svg", name);
-    for (const [key, value] of Object.entries(values)) made.setAttribute(key, value);
-    made.textContent = text;
-    picture.append(made);
+    const node = document.createElementNS("http://www.w3.org/2000/svg", name);
+    for (const [key, value] of Object.entries(values)) node.setAttribute(key, value);
+    node.textContent = text;
+    picture.append(node);
   };
   const links = element("links");
   names.forEach((from, first) => names.slice(first + 1).forEach((to, offset) => {
@@ -145,11 +145,11 @@ function showLinks(status) {
     const [[x1, y1], [x2, y2]] = [place(first), place(first + 1 + offset)];
     draw("line", {x1, y1, x2, y2, class: cut ? "cut" : "", "data-link": `${from}:${to}`});
     if (!links.querySelector(`[data-link="${from}:${to}"]`)) {
-      const cuts = counts(status) ? `--links ${from}:${to}` : `--one-way ${from}:${to},${to}:${from}`;
-      const made = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
-      made.dataset.link = `${from}:${to}`;
-      label(made);
-      links.append(made);
+      const cuts = hasReplicas(status) ? `--links ${from}:${to}` : `--one-way ${from}:${to},${to}:${from}`;
+      const node = button(`disconnect ${from} from ${to}`, `partition ${cuts} --for ${FAULT_SECONDS}`);
+      node.dataset.link = `${from}:${to}`;
+      label(node);
+      links.append(node);
     }
   }));
   names.forEach((name, number) => {
@@ -162,8 +162,8 @@ function showLinks(status) {
 function showFaults(faults) {
   const rows = faults.map((one) => {
     const left = one.stale ? "stale" : `${Math.round(one.seconds_left)} s left`;
-    const whose = one.id === one.target ? one.host : `${one.host} ${one.target}`;
-    return make("li", `${whose}: ${one.text}, ${left}`);
+    const target = one.id === one.target ? one.host : `${one.host} ${one.target}`;
+    return make("li", `${target}: ${one.text}, ${left}`);
   });
   element("faults").replaceChildren(...(rows.length ? rows : [make("li", "none", "weak")]));
 }
@@ -180,9 +180,9 @@ function hostCard(name) {
 
 function faultButtons(kinds, target) {
   const buttons = make("div", "", "buttons");
-  for (const [begin, kind] of kinds) {
-    const words = [begin, target, kind.options, kind.lasts ? `--for ${FAULT_SECONDS}` : ""];
-    buttons.append(button(begin, words.filter(Boolean).join(" ")));
+  for (const [command, kind] of kinds) {
+    const words = [command, target, kind.options, kind.lasts ? `--for ${FAULT_SECONDS}` : ""];
+    buttons.append(button(command, words.filter(Boolean).join(" ")));
     if (kind.ends) buttons.append(button(kind.ends, `${kind.ends} ${target}`));
   }
   buttons.querySelectorAll("button").forEach(label);
@@ -191,10 +191,10 @@ function faultButtons(kinds, target) {
 
 // While a fault is active, show the button that heals it instead of the one that injects it.
 function showButtons(parent, kinds, faults) {
-  for (const [begin, kind] of kinds.filter(([, kind]) => kind.ends)) {
-    const isInForce = faults.some((fault) => kind.names.includes(fault.fault));
-    parent.querySelector(`[data-run^="${begin} "]`).hidden = isInForce;
-    parent.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isInForce;
+  for (const [command, kind] of kinds.filter(([, kind]) => kind.ends)) {
+    const isActive = faults.some((fault) => kind.names.includes(fault.fault));
+    parent.querySelector(`[data-run^="${command} "]`).hidden = isActive;
+    parent.querySelector(`[data-run^="${kind.ends} "]`).hidden = !isActive;
   }
 }
 
@@ -235,14 +235,14 @@ function showHost(name, status) {
   for (const row of [...rows.children]) if (!names.includes(row.dataset.process)) row.remove();
   for (const one of host.processes) {
     const row = rows.querySelector(`[data-process="${one.name}"]`)
-      ?? rows.appendChild(processRow(name, one.name, !counts(status)));
+      ?? rows.appendChild(processRow(name, one.name, !hasReplicas(status)));
     const isOn = (fault) => fault.host === name && fault.target === one.name;
     showProcess(row, one, status.faults.filter(isOn));
   }
 }
 
 // A cluster without replicas runs only the user's programs, not the word count.
-function counts(status) {
+function hasReplicas(status) {
   return Object.keys(status.replicas).length > 0;
 }
 
@@ -252,15 +252,15 @@ function showState(status) {
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
-  const good = counts(status) ? status.converged || status.in_step : runs;
+  const good = hasReplicas(status) ? status.converged || status.in_step : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
-  element("state").textContent = counts(status) ? same : own;
+  element("state").textContent = hasReplicas(status) ? same : own;
   element("state").className = good ? "good" : "bad";
 }
 
 function show(status) {
   element("cluster").textContent = status.cluster;
-  document.querySelectorAll("[data-counts]").forEach((node) => { node.hidden = !counts(status); });
+  document.querySelectorAll("[data-counts]").forEach((node) => { node.hidden = !hasReplicas(status); });
   showState(status);
   showHelp(status);
   showJob(status.job);
@@ -271,7 +271,7 @@ function show(status) {
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();
-  if (counts(status)) showCharts(points, status);
+  if (hasReplicas(status)) showCharts(points, status);
   element("log").textContent = status.log.toReversed().join("\n");
 }
 

@@ -74,7 +74,7 @@ def test_sorted_runs_come_back(
 
 
 def test_more_runs_than_are_merged_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runs, "MOST_RUNS", 3)
+    monkeypatch.setattr(runs, "MAX_RUNS", 3)
 
     def blocks(number: int) -> Iterator[list[runs.Pair]]:
         for at in range(0, 50, 7):
@@ -198,7 +198,7 @@ def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 
 
 def test_more_than_is_kept_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(map_output, "MOST_BYTES", 1000)
+    monkeypatch.setattr(map_output, "MAX_BYTES", 1000)
     words = [f"w{number % 7}" for number in range(95)]
     (tmp_path / "words").write_text("\n".join(words))
     run("wordcount", tmp_path / "words", tmp_path / "sorted", "--reduces", "2", "--reader", "lines")
