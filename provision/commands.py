@@ -29,7 +29,10 @@ def provision(
         tallies = provisioning.provision(inventory, list(hosts), options, reporter)
     result = reporter.recap(tallies)
     if not (result.failed or check) and listener.is_person and reporter.console.is_terminal:
-        listener.say(f"next: fab {'start-job' if inventory.cluster.counting else 'status'}")
+        if inventory.cluster.counting:
+            listener.say("Next, run `fab start-job` to start counting words.")
+        else:
+            listener.say("Next, run `fab status` to see your programs.")
     return result
 
 
@@ -41,8 +44,8 @@ def destroy(
 
     names = [host.name for host in hosts]
     if not yes:
-        targets = ", ".join(names) or "its orphans"
-        listener.confirm("destroy", f"Destroy {targets} of cluster {inventory.cluster.name}?")
+        targets = ", ".join(names) or "the orphaned hosts"
+        listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
     with Reporter(names, listener.out) as reporter:
         if hosts:
             tallies = destroying.destroy(inventory, list(hosts), reporter)

@@ -69,10 +69,12 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
                 return lines
             if line.startswith("held by "):
                 raise ProvisionError(
-                    f"{host.name}: another provision or destroy of cluster {label} is running"
-                    f" there, {line}: wait for its end"
+                    f"{host.name}: Another provision or destroy is running for cluster {label}"
+                    f" (lock {line}). Wait for it to finish."
                 )
-        raise ProvisionError(f"{host.name}: cannot be locked: `flock` ended without an answer")
+        raise ProvisionError(
+            f"{host.name}: Cannot lock the host, because `flock` exited unexpectedly."
+        )
 
     results = cluster.each(lock, hosts)
     locks = {n: lines for n, lines in results.items() if not isinstance(lines, Exception)}
@@ -107,17 +109,17 @@ def cluster_lock(cluster: str) -> Iterator[None]:
         return
     with socket.socket(socket.AF_UNIX) as unix_socket:
         deadline = time.monotonic() + ENDING_SECONDS
-        while not _bound(unix_socket, f"\0faultline/{own_namespaces.owner()}{cluster}"):
+        while not _try_bind(unix_socket, f"\0faultline/{own_namespaces.owner()}{cluster}"):
             if time.monotonic() > deadline:
                 raise ProvisionError(
-                    f"another provision or destroy of cluster {cluster} is running: wait for its"
-                    " end"
+                    f"Another provision or destroy is running for cluster {cluster}. Wait for it"
+                    " to finish."
                 )
             time.sleep(ENDING_SECONDS / 20)
         yield
 
 
-def _bound(unix_socket: socket.socket, name: str) -> bool:
+def _try_bind(unix_socket: socket.socket, name: str) -> bool:
     """Bind the socket to the name; return False while another process has it."""
     try:
         unix_socket.bind(name)

@@ -29,8 +29,8 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
         own_namespaces.enter_unless_root()
     if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":
         raise UsageError(
-            f'{inventory.path}: [workers] user = "{inventory.workers.user}" needs another user,'
-            " and without root you are the only one: remove the key, or use sudo"
+            f'{inventory.path}: [workers] user = "{inventory.workers.user}" requires root, because'
+            " only root can switch users. Remove the setting, or use sudo."
         )
     return inventory
 
@@ -48,10 +48,11 @@ def named_hosts(
     except KeyError as error:
         raise UsageError(f"{option}: {error.args[0]}") from None
     if not named:
-        raise UsageError(f"{option}: allowed is one host name or more, separated by commas")
+        raise UsageError(f"{option} requires one or more host names, separated by commas.")
     if others := sorted(host.name for host in named.difference(allowed)):
-        names = ", ".join(host.name for host in allowed) or "none"
-        raise UsageError(f"{option} {','.join(others)}: allowed are {names}")
+        names = ", ".join(host.name for host in allowed)
+        hint = f"Choose from {names}." if names else "No host supports this command."
+        raise UsageError(f"{option} {','.join(others)} cannot be used with this command. {hint}")
     return [host for host in allowed if host in named]
 
 
@@ -61,7 +62,7 @@ def named_host(
     """Return the one host that an option names; without it, the first. Raises UsageError."""
     first, *more = named_hosts(inventory, option, given, allowed)
     if more and given is not None:
-        raise UsageError(f"{option} {','.join(listed(given))}: allowed is one host")
+        raise UsageError(f"{option} must be a single host, got {','.join(listed(given))!r}.")
     return first
 
 
@@ -69,6 +70,6 @@ def require_counting(inventory: Inventory) -> None:
     """Raise UsageError if the cluster has nothing but the user's own programs."""
     if not inventory.cluster.counting:
         raise UsageError(
-            f"{inventory.path}: [cluster] counting = false: this cluster has no Redis and no"
-            " workers, only your programs"
+            f"This cluster has no Redis or workers, because {inventory.path} sets"
+            " [cluster] counting = false. It runs only your programs."
         )

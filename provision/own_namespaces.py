@@ -22,6 +22,7 @@ from pathlib import Path
 from socket import gethostname
 
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import sentence
 from provision.reporting.output import sudo_command
 
 #: Seconds to wait for the holder's begin.
@@ -122,7 +123,7 @@ def enter() -> None:
         sys.stderr.flush()
         if child := os.fork():
             code = _wait(child)
-            _end_unused(own, lock)
+            _stop_holder_if_unused(own, lock)
             os._exit(code)
         _join(holder)
         is_only_user.cache_clear()
@@ -139,8 +140,8 @@ def _in_use(own: Path) -> Iterator[int]:
             (own / "mount").mkdir(exist_ok=True)
         except OSError as error:
             raise NoNamespaces(
-                f"{own}: cannot be made for the hosts' files: {error.strerror}: name another folder"
-                " by XDG_DATA_HOME"
+                f"Cannot create the data directory {own}: {error.strerror}. Set XDG_DATA_HOME to a"
+                " writable directory."
             ) from None
         own.chmod(0o700)
         (own / "lib").chmod(0o755)  # whatever the umask: provision refuses what others may change
@@ -162,7 +163,7 @@ def _holder(own: Path) -> int:
     process: subprocess.Popen[str] | None = None
     with (own / "holder").open("a+") as file:  # the holder has it locked while it lives
         while True:
-            if process is None and _locked(file.fileno()):
+            if process is None and _try_lock(file.fileno()):
                 file.truncate(0)
                 process = subprocess.Popen(
                     ["sh", "-c", f'exec {NEW} --mount-proc bash -c "$1" bash $$', "sh", HOLD],
@@ -178,22 +179,23 @@ def _holder(own: Path) -> int:
             if (written := file.read().strip()) and Path("/proc", written).exists():
                 return int(written)
             if process and process.poll() is not None:
-                raise _refusal(process.communicate()[1].strip())
+                raise _creation_error(process.communicate()[1].strip())
             if time.monotonic() > deadline:
-                raise _refusal(f"they are not ready after {HOLDER_SECONDS:g} s")
+                raise _creation_error(f"Timed out after {HOLDER_SECONDS:g} s.")
             time.sleep(POLL_SECONDS)
 
 
-def _refusal(reason: str) -> NoNamespaces:
+def _creation_error(reason: str) -> NoNamespaces:
     return NoNamespaces(
-        f"without root, hosts need namespaces of your own: {reason}: {remedy()}. Or write"
-        f' connection = "auto", use hosts over SSH, or type:\n{sudo_command()}'
+        "Cannot create the user namespace that hosts need to run without root."
+        f' {sentence(reason)} {remedy()} Alternatively, set connection = "auto", use SSH hosts,'
+        f" or run:\n{sudo_command()}"
     )
 
 
 def remedy() -> str:
     """Return what lets ordinary users make namespaces on this machine."""
-    engine = "if this is a container, its engine may forbid namespaces: docs/hosts.md has the flags"
+    engine = "Containers often block namespaces. See docs/hosts.md for the flags that allow them."
     return forbidding_setting() or engine
 
 
@@ -203,8 +205,8 @@ def forbidding_setting() -> str:
         with suppress(OSError):
             if Path("/proc/sys", *name.split(".")).read_text().strip() == forbids:
                 return (
-                    "this machine keeps ordinary users from making namespaces; an administrator"
-                    f" can allow it: sudo sysctl -w {name}={allows}"
+                    "This machine does not let unprivileged users create namespaces. An"
+                    f" administrator can allow it with `sudo sysctl -w {name}={allows}`."
                 )
     return ""
 
@@ -216,7 +218,8 @@ def _join(holder: int) -> None:
     names = ("user", "mnt", "pid_for_children")
     for namespace in [os.open(f"/proc/{holder}/ns/{name}", os.O_RDONLY) for name in names]:
         if libc.setns(namespace, 0) != 0:
-            raise NoNamespaces(f"process {holder}: {os.strerror(ctypes.get_errno())}")
+            reason = os.strerror(ctypes.get_errno())
+            raise NoNamespaces(f"Cannot join the namespaces of process {holder}: {reason}")
         os.close(namespace)
     os.chdir(here)
     if child := os.fork():
@@ -234,12 +237,12 @@ def _wait(child: int) -> int:
     return code if code >= 0 else 128 - code
 
 
-def _end_unused(own: Path, lock: int) -> None:
+def _stop_holder_if_unused(own: Path, lock: int) -> None:
     """End the holder, and remove its files, if no cluster and no other command is left."""
-    if (own / "lib/faultline").exists() or not _locked(lock):
+    if (own / "lib/faultline").exists() or not _try_lock(lock):
         return
     with (own / "holder").open("a+") as file:
-        if not _locked(file.fileno()):
+        if not _try_lock(file.fileno()):
             file.seek(0)
             os.kill(int(file.read()), signal.SIGKILL)
             flock(file, LOCK_EX)
@@ -252,7 +255,7 @@ def _end_unused(own: Path, lock: int) -> None:
             path.rmdir()
 
 
-def _locked(file: int) -> bool:
+def _try_lock(file: int) -> bool:
     """Lock a file; return False while another process has it locked."""
     try:
         flock(file, LOCK_EX | LOCK_NB)

@@ -102,8 +102,8 @@ class _Provisioning:
         if makes_namespaces and (missing := placement.missing_capabilities()):
             flags = " ".join(f"--cap-add {name}" for name in missing)
             raise ProvisionError(
-                f"this container's root may not make namespaces: start it with {flags}, or write"
-                ' connection = "auto" for plain processes'
+                f"This container is not allowed to create namespaces. Start it with {flags}, or"
+                ' set connection = "auto" to run the hosts as plain processes.'
             )
         facts = gather(connector, machine_facts(self.inventory), outside=True)
         plan = Plan(connector, lambda: facts, "", self.options, self.reporter)
@@ -142,9 +142,9 @@ class _Provisioning:
         silent = [host.name for host in self.inventory.hosts if host.name not in all_facts]
         if facts and silent and (lost := missing_secrets(hashes, all_facts.values())):
             raise ProvisionError(
-                f"the password of {', '.join(lost)} may be on {', '.join(silent)}, which cannot be"
-                " reached, and all hosts must have the same: start that host, or remove it from the"
-                " inventory if it was never provisioned or is gone for good"
+                f"Cannot reach {', '.join(silent)}, which may hold the only copy of the cluster's"
+                f" Redis passwords for {', '.join(lost)}. Bring each unreachable host back up, or"
+                " remove it from the inventory if it was never provisioned or is gone for good."
             )
         return Secrets(hashes, lambda user, digest: self._fetch(all_facts, user, digest)), facts
 
@@ -175,8 +175,8 @@ class _Provisioning:
         if len(set(releases.values())) > 1:
             named = ", ".join(f"{name} has {release}" for name, release in releases.items())
             raise ProvisionError(
-                f'replication = "wait" needs one release of Redis on all hosts, but {named}:'
-                " install the same on each, and name it by [redis] server"
+                f'replication = "wait" requires the same Redis release on all hosts ({named}).'
+                " Install the same release everywhere, and set [redis] server to its path."
             )
 
     def note_orphans(self, facts: dict[str, Facts]) -> None:
@@ -185,8 +185,8 @@ class _Provisioning:
         self.orphans = rosters.orphans(self.inventory, roster)
         for host in self.orphans:
             self.reporter.note(
-                f"{host.name} ({host.ssh_address}) is of this cluster and not in the inventory any"
-                " more: `fab destroy --orphans` removes it, if that was meant"
+                f"{host.name} ({host.ssh_address}) belongs to this cluster but is no longer in the"
+                " inventory. Run `fab destroy --orphans` to remove it."
             )
 
     def apply(self, host: Host, facts: Facts, secrets: Secrets, tally: StepCounts) -> None:
@@ -210,7 +210,7 @@ class _Provisioning:
             if tally.failed:
                 continue
             if programs and (tally.changed or facts[host.name].not_ready):
-                texts[host] = f"get {', '.join(program.name for program in programs)} ready"
+                texts[host] = f"bring up {', '.join(program.name for program in programs)}"
                 self.reporter.step(host.name, "your programs")
                 self.reporter.event(host.name, "begin", texts[host])
             else:
@@ -224,8 +224,8 @@ class _Provisioning:
             found = reasons.get(host.name, {})
             failures = [f"{name}: {why}" if several else why for name, why in found.items()]
             if failure := errors.get(host.name) or "\n  ".join(failures):
-                tallies[host.name].fail(f"could not {text}: {failure}")
-                self.reporter.event(host.name, "failed", f"could not {text}: {failure}")
+                tallies[host.name].fail(f"Could not {text}: {failure}")
+                self.reporter.event(host.name, "failed", f"Could not {text}: {failure}")
             else:
                 tallies[host.name].changed += 1
                 self.reporter.event(host.name, "would" if self.options.check else "changed", text)
@@ -243,7 +243,9 @@ class _Provisioning:
             file = facts.paths.get(path)
             if file is not None and file.sha256 == digest:
                 return self.cluster.connector(self.inventory.host(name)).get(path)
-        raise ProvisionError(f"the {user} secret changed on its host: run it again")
+        raise ProvisionError(
+            f"The {user} password changed during provisioning. Run `fab provision` again."
+        )
 
 
 def _namespaces(

@@ -106,7 +106,8 @@ class Reporter:
             self._steps.setdefault(name, {}).setdefault(host, Counter())
 
     def _screen(self) -> RenderableType:
-        return Group(*[self._table()] * bool(self._steps), self._progress or "")
+        tables = [self._table()] if self._steps else []
+        return Group(*tables, self._progress or "")
 
     def _table(self) -> Table:
         table = Table("step", *self._hosts, box=None, pad_edge=False)

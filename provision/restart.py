@@ -36,14 +36,19 @@ def restart(
 
     names = [program.name for program in inventory.programs]
     if process and process not in names:
-        raise UsageError(f"--process {process}: no program of your own: {nearest(process, names)}")
+        raise UsageError(
+            f"--process must be one of your programs, got {process!r}. {nearest(process, names)}"
+        )
     own = {
         host: programs
         for host in hosts
         if (programs := [p.name for p in inventory.programs_of(host) if process in (None, p.name)])
     }
     if not own:
-        raise UsageError(f"no program of your own runs on {', '.join(h.name for h in hosts)}")
+        where = ", ".join(host.name for host in hosts)
+        raise UsageError(
+            f"There is nothing to restart on {where}. Check [[programs]] in the inventory."
+        )
     with Hosts(inventory) as cluster:
         if empty and len(own) > 1:  # or a new node could copy the data of an old one
             # The restart does this too, and reports any errors.
@@ -66,4 +71,5 @@ def _readiness(
     for name, reason in (waiting | errors).items():
         listener.warn(f"{name}: {reason}")
     answer = Readiness(ready=not (errors or not_ready), not_ready=not_ready, errors=errors)
-    return Result(answer, ["all are ready"] * answer["ready"], reasons(waiting), reasons(errors))
+    text = ["All programs are ready."] if answer["ready"] else []
+    return Result(answer, text, reasons(waiting), reasons(errors))

@@ -35,21 +35,23 @@ def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) 
 def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoReturn:
     words = [*_enter(inventory, host), os.environ.get("SHELL") or "sh"]
     if not listener.is_person:
-        raise UsageError("--json: a shell prints for people; use fab exec")
+        raise UsageError(
+            "`fab shell` is interactive and does not support --json. Use `fab exec` instead."
+        )
     _replace(words)
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
     """Return the words before a command in a host's network, with its name."""
     if not abilities(inventory).is_local:
-        raise UsageError("the hosts of this inventory are other machines: use ssh")
+        raise UsageError("This command only works with local hosts. Use `ssh` for remote hosts.")
     if reason := astray(inventory, command_line):
         raise UsageError(reason)
     if not host:
         return []
     connector = connect(inventory, host)
     if connector.lacks_network:
-        raise UsageError(f"--host {host.name}: it is not there yet: run fab provision")
+        raise UsageError(f"Host {host.name} does not exist yet. Run `fab provision` first.")
     return [*connector.enter(), *isolation.for_commands(inventory, host)]
 
 

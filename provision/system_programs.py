@@ -85,10 +85,10 @@ OTHERS = _table("""
 OPTIONAL = ("cc", "Python.h", *FIREWALL)
 #: A Redis for those who may not install packages, or whose system has an old one.
 CONDA_REDIS = (
-    "get a Redis by `micromamba create -y -p DIR -c conda-forge redis-server`, and name it in the"
-    ' inventory: [redis] server = "DIR/bin/redis-server"'
+    "You can install Redis with `micromamba create -y -p DIR -c conda-forge redis-server` and set"
+    ' [redis] server = "DIR/bin/redis-server" in the inventory.'
 )
-NEEDS_LINUX = "hosts on this machine need Linux: use a container, or hosts over SSH (docs/hosts.md)"
+NEEDS_LINUX = "Local hosts require Linux. Use a container or SSH hosts (see docs/hosts.md)."
 
 
 def is_linux() -> bool:
@@ -156,7 +156,8 @@ def namespace_error(may_install: bool) -> str:
     """
     done = _run(TRIAL, "sh", AS_USER if os.geteuid() else "")
     if done.returncode != 0:
-        return (done.stderr.decode(errors="replace").strip() or "their trial failed").split("\n")[0]
+        error = done.stderr.decode(errors="replace").strip()
+        return error.split("\n")[0] or "Could not create a test namespace."
     manager, *missing = _output(f'echo "$({MANAGER})"; {missing_script(FIREWALL)}').splitlines()
     if missing and not (may_install and manager == "apt-get"):
         return refusal(manager, missing)
@@ -194,16 +195,16 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
 def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> str:
     """Return how to install the programs, for a person."""
     if manager not in INSTALL:
-        return "install it with this system's package manager"
-    return f"as root, type: {INSTALL[manager]} {' '.join(packages(manager, names, python))}"
+        return "Use your system's package manager to install what is missing."
+    return f"Run `{INSTALL[manager]} {' '.join(packages(manager, names, python))}` as root."
 
 
 def refusal(manager: str, names: "Collection[str]", python: str = "python3") -> str:
     """Return the message for a machine that lacks the programs."""
-    text = f"missing: {', '.join(names)}: {remedy(manager, names, python)}"
+    text = f"Cannot find {', '.join(names)}. {remedy(manager, names, python)}"
     if "python3.11" in names or "python3" in names:
-        text += '; or name a Python that all users can run: [cluster] python = "/PATH/python3"'
-    return f"{text}; or {CONDA_REDIS}" if "redis-server" in names else text
+        text += ' To use an existing Python that all users can run, set [cluster] python = "PATH".'
+    return f"{text} No root access? {CONDA_REDIS}" if "redis-server" in names else text
 
 
 def remedy_here(names: "Collection[str]") -> str:
@@ -228,24 +229,27 @@ def _output(script: str) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        description="Look for the programs that every host needs. If this machine lacks some, name"
-        " them and the command that installs them.",
-        epilog="Exit codes: 0 a cluster can run, 1 it cannot, or there are --packages, 2 wrong"
-        " arguments.",
+        description="Check that the programs that hosts need are installed. If any are missing,"
+        " list them and show how to install them.",
+        epilog="Exits with 0 if a cluster can run, 1 if it cannot (or if --packages lists"
+        " anything), and 2 on a usage error.",
     )
     parser.add_argument(
-        "program", nargs="*", metavar="PROGRAM", help=f"look for this too: {', '.join(OTHERS)}"
+        "program",
+        nargs="*",
+        metavar="PROGRAM",
+        help=f"Additional programs to check for: {', '.join(OTHERS)}.",
     )
     parser.add_argument(
-        "--packages", action="store_true", help="print only the names of the packages to install"
+        "--packages", action="store_true", help="Print only the names of the packages to install."
     )
     parser.add_argument(
-        "--inventory", metavar="FILE", help="look for no Redis if this file has [redis] server"
+        "--inventory", metavar="FILE", help="Skip the Redis check if this file sets [redis] server."
     )
     parser.add_argument(
         "--python",
         action="store_true",
-        help="only print the path of Python 3.11 or later",
+        help="Print the path of Python 3.11 or later and exit.",
     )
     options = parser.parse_args()
     if not is_linux():
@@ -259,7 +263,7 @@ def main() -> int:
         return 0 if found else 1
     names = [*EVERY, *([] if one_user else USERS), *options.program]
     for name in set(options.program) - set(OTHERS):
-        parser.error(f"no program {name}: choose from {', '.join(OTHERS)}")
+        parser.error(f"Unknown program {name!r}. Choose from {', '.join(OTHERS)}.")
     if not namespace_error(may_install=True):
         names += FIREWALL
     if options.inventory:
@@ -278,7 +282,8 @@ def main() -> int:
         return 1
     can_run = set(missing) <= set(OPTIONAL)
     if missing:
-        print(f"{'going on without what is ' * can_run}{refusal(manager, missing, python)}")
+        message = refusal(manager, missing, python)
+        print(f"Continuing without optional dependencies. {message}" if can_run else message)
     return 0 if can_run and not (missing and options.packages) else 1
 
 

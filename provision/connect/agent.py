@@ -20,7 +20,7 @@ R = TypeVar("R")
 
 #: Exit codes of our shell commands: the host has no Python environment, or one without the agent.
 NO_PYTHON, NO_AGENT = 127, 126
-NOT_PROVISIONED = "is not provisioned (run: fab provision)"
+NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
 #: Imports the modules on the first line of standard input from memory, and runs the agent.
 BOOTSTRAP = """
 import base64, json, sys, zlib
@@ -162,8 +162,8 @@ def _result(connector: Connector, done: ShellResult) -> Any:
     try:
         reply = json.loads(done.stdout.splitlines()[-1])
     except (IndexError, ValueError):
-        said = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.exit_code}"
-        raise AgentError(host, "crashed", f"The agent did not reply ({said}).") from None
+        detail = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.exit_code}"
+        raise AgentError(host, "crashed", f"The agent did not reply: {detail}") from None
     if "error" in reply:
         raise AgentError(host, reply["error"]["kind"], reply["error"]["message"])
     return reply["result"]

@@ -51,7 +51,7 @@ class CommandFailed(ConnectorError):
         self.host, self.result = host, result
         output = (result.stderr.strip() or result.stdout.strip())[-OUTPUT_CHARACTERS:]
         super().__init__(
-            f"{host}: exit {result.exit_code} from `{shorten(result.command)}`:"
+            f"{host}: `{shorten(result.command)}` failed with exit code {result.exit_code}:"
             f" {output or '(no message)'}"
         )
 
@@ -60,7 +60,9 @@ class CommandTimedOut(ConnectorError):
     """A command did not end in time. It was killed, but may have had its effect."""
 
     def __init__(self, host: str, command: str, seconds: float) -> None:
-        super().__init__(f"{host}: no end after {seconds:g} s of `{shorten(command)}`: killed")
+        super().__init__(
+            f"{host}: `{shorten(command)}` timed out after {seconds:g} s and was killed."
+        )
 
 
 @dataclass(frozen=True)
@@ -124,7 +126,7 @@ class Connector(ABC):
 
         Raises ConnectionFailed.
         """
-        raise ConnectionFailed(f"{self.host.name} is another machine: use ssh")
+        raise ConnectionFailed(f"{self.host.name} is a remote host. Use `ssh` to reach it.")
 
     def command_line(self, words: list[str]) -> list[str]:
         """Return the command of this machine that runs a program on the host, as root.
@@ -207,7 +209,8 @@ class Connector(ABC):
         command = f"""
 umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
 if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
-    echo "of {len(content)} bytes $(wc -c <{temporary}) arrived, or others: run it again" >&2
+    echo "The upload is incomplete or corrupt" \\
+        "(received $(wc -c <{temporary}) of {len(content)} bytes). Try again." >&2
     exit 1
 fi
 {own} chmod {mode:o} {temporary} && sync {temporary} && mv -fT {temporary} {target} \\

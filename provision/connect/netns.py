@@ -43,17 +43,19 @@ class NetnsConnector(LoopbackConnector):
 
     def __init__(self, host: Host, namespace: str) -> None:
         if os.geteuid() != 0:  # `open_inventory` has not entered the user's own namespaces
-            raise ConnectionFailed(f"hosts on this machine need root. Type:\n{sudo_command()}")
+            raise ConnectionFailed(
+                f"Hosts in network namespaces require root. Run:\n{sudo_command()}"
+            )
         super().__init__(host)
         self.network = NAMESPACES / namespace
 
     def enter(self) -> list[str]:
         if self.lacks_network:
             cluster = self.network.name.removeprefix("fl-").rpartition("-")[0]
-            hint = " (root has a cluster of this name: sudo .venv/bin/fab)"
+            hint = " To use root's cluster of the same name, run `sudo .venv/bin/fab` instead."
             raise ConnectionFailed(
-                f"{self.host.name}: namespace {self.network.name} does not exist: run `fab"
-                f" provision`{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"
+                f"{self.host.name}: The namespace {self.network.name} does not exist. Run `fab"
+                f" provision`.{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"
             )
         return ["nsenter", f"--net={self.network}", "--"]
 

@@ -33,7 +33,7 @@ KINDS = {NETNS: "network namespaces", LOOPBACK: "plain processes"}
 FOR_NAMESPACES = {12: "NET_ADMIN", 19: "SYS_PTRACE", 21: "SYS_ADMIN"}
 FOR_USERS = {0: "CHOWN", 1: "DAC_OVERRIDE", 3: "FOWNER", 5: "KILL", 6: "SETGID", 7: "SETUID"}
 #: The remedy for all that plain processes cannot do.
-REMEDY = 'that needs hosts in namespaces or over SSH: docs/hosts.md, "What works where"'
+REMEDY = 'Use hosts in network namespaces or over SSH (see "What works where" in docs/hosts.md).'
 
 
 def placed(inventory: Inventory) -> Inventory:
@@ -48,14 +48,14 @@ def placed(inventory: Inventory) -> Inventory:
         raise UsageError(f"{inventory.path}: {system_programs.NEEDS_LINUX}")
     if "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or ""):
         raise UsageError(
-            f"{inventory.path}: hosts need glibc, and this system has musl, as Alpine does: use one"
-            ' such as Debian, or connection = "ssh"'
+            f"{inventory.path}: Hosts require glibc, but this system uses musl (like Alpine). Use"
+            ' a distribution such as Debian, or set connection = "ssh".'
         )
     kind, data = _existing(name)
     if kind and wanted not in ("auto", kind):
         raise UsageError(
-            f'{inventory.path}: connection = "{wanted}", but the hosts of cluster {name} are'
-            f' {KINDS[kind]}: write "auto" to go on with them, or to destroy them first'
+            f'{inventory.path} sets connection = "{wanted}", but cluster {name} already uses'
+            f' {KINDS[kind]}. Set connection = "auto" to use or destroy the existing hosts.'
         )
     fallback = obstacle() if wanted == "auto" and not kind else ""
     kind = kind or (wanted if wanted != "auto" else LOOPBACK if fallback else NETNS)
@@ -68,7 +68,7 @@ def placed(inventory: Inventory) -> Inventory:
 def obstacle() -> str:
     """Return why this user cannot have hosts in namespaces here; "" if a trial of them works."""
     if os.geteuid() == 0 and (missing := missing_capabilities()):
-        return f"this container's root lacks {', '.join(missing)}"
+        return f"This container is missing required capabilities ({', '.join(missing)})."
     may_install = os.geteuid() == 0 and not own_namespaces.is_only_user()
     if reason := system_programs.namespace_error(may_install=may_install):
         return (own_namespaces.forbidding_setting() if os.geteuid() else "") or reason
@@ -86,8 +86,10 @@ def note(inventory: Inventory) -> str:
     """Return a line that says that hosts are plain processes, and why; "" for other hosts."""
     if abilities(inventory).has_firewall:
         return ""
-    why = inventory.cluster.fallback and f", not namespaces: {inventory.cluster.fallback}"
-    return f"hosts are plain processes on {inventory.cluster.subnet}{why}"
+    text = f"Hosts are plain processes on {inventory.cluster.subnet}"
+    if reason := inventory.cluster.fallback:
+        return f"{text}, because namespaces are unavailable. {reason}"
+    return f"{text}."
 
 
 def astray(inventory: Inventory, text: str) -> str:
@@ -96,8 +98,8 @@ def astray(inventory: Inventory, text: str) -> str:
     for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
         if address in named:
             return (
-                f"{address} would lead off this machine: hosts are plain processes here, and"
-                f" {host.name} has {host.address}"
+                f"{address} is not an address on this machine. Hosts run as plain processes here,"
+                f" so {host.name} uses {host.address} instead."
             )
     return ""
 
@@ -131,8 +133,9 @@ def _new_folder(inventory: Inventory) -> str:
         if data == DEFAULT_DATA or (is_usable and _is_ours(data)):
             return data
     raise UsageError(
-        f"no folder for the hosts' files: none of {', '.join(_folders())} is yours, with a short"
-        " path without blanks and accents: name one by XDG_DATA_HOME"
+        f"Cannot find a usable data directory (tried {', '.join(_folders())}). Set XDG_DATA_HOME"
+        " to a directory that you own. Its path must be short, with no spaces or special"
+        " characters."
     )
 
 
@@ -175,5 +178,7 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
         text = " ".join(value for _, value in (*program.lines, *program.environment))
         if reason := astray(inventory, text):
             where = f"{inventory.path}: [[programs]] {program.name}"
-            raise UsageError(f"{where}: {reason}: write {{address}} or {{all:PORT}}, or {{h1}}")
+            raise UsageError(
+                f"{where}: {reason} Use a placeholder such as {{address}}, {{all:PORT}} or {{h1}}."
+            )
     return inventory

@@ -28,6 +28,7 @@ from provision.connect.contract import (
 )
 from provision.connect.ssh_config import Target, config, options, revoked_keys, target
 from provision.inventory.model import Host
+from provision.reporting.formats import sentence
 
 CONNECT_SECONDS = 10
 OPTIONS = {
@@ -99,7 +100,7 @@ class SshConnector(Connector):
             return target(self.host)
         except FileNotFoundError:
             fix = system_programs.remedy_here(["ssh"])
-            raise ConnectionFailed(f"there is no ssh: {fix}") from None
+            raise ConnectionFailed(f"ssh is not installed. {fix}") from None
         except ValueError as error:
             raise ConnectionFailed(f"{self.host.name}: {error}") from None
 
@@ -121,9 +122,9 @@ class SshConnector(Connector):
                 if connection.unfit_system:
                     self.close()
                     raise ConnectionFailed(
-                        f"{self._where()}: {connection.unfit_system} lacks bash or glibc, which a"
-                        " host needs: install bash, or in place of a system with musl, such as"
-                        " Alpine, use one such as Debian"
+                        f"{self._where()}: {connection.unfit_system} is missing bash or glibc."
+                        " Install bash, or if the system uses musl (like Alpine), switch to a"
+                        " distribution such as Debian."
                     )
         self._require_not_ended()
         command = shlex.join(words)
@@ -141,13 +142,14 @@ class SshConnector(Connector):
         if "Permission denied (" in message:
             keys = re.findall(r"Offering public key: (\S+)", log)
             return (
-                f"login refused with {', '.join(keys) or 'no key'}: {message}: check `user` and"
-                f" `identity_file` in the inventory, {self._target().user}'s authorized_keys on the"
-                " host, and load a key with a passphrase into the agent (ssh-add)"
+                f"Login failed (keys offered: {', '.join(keys) or 'none'}). {sentence(message)}"
+                " Check `user` and `identity_file` in the inventory, and"
+                f" {self._target().user}'s authorized_keys on the host. If the key has a"
+                " passphrase, load it with `ssh-add`."
             )
         return (
-            f"{message or 'no answer'}: check that it is up, that sshd listens on that address and"
-            " port, and the proxy or jump host if there is one"
+            f"{sentence(message or 'No response')} Check that the host is up, that sshd is"
+            " listening on that address and port, and that any proxy or jump host is working."
         )
 
     def _host_key(self, message: str, fingerprint: str) -> str:
@@ -157,20 +159,20 @@ class SshConnector(Connector):
         )
         if " host key is known for " in message:
             return (
-                f"its host key {fingerprint} is not in {path}. Compare the fingerprint with the"
-                " host's own (ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub on its console), then"
+                f"The host key {fingerprint} is not in {path}. Verify the fingerprint by running"
+                " `ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub` on the host's console, then"
                 f" accept it: {accept}"
             )
         other = re.search(r"Offending .* in (.*)", message)
         remove = re.search(r"ssh-keygen .* -R .*", message)
         if other and remove:
             return (
-                f"its host key CHANGED: it shows {fingerprint}, and {other[1].strip()} has another."
-                " Either the host was reinstalled, or another machine answers in its place. Only if"
-                " you know the reason:"
+                f"The host key has CHANGED. The new key, {fingerprint}, does not match"
+                f" {other[1].strip()}. Either the host was reinstalled, or another machine is"
+                " impersonating it. If you know why the key changed, replace it:"
                 f" {remove[0].strip()}; {accept}"
             )
-        return f"its host key {fingerprint} is refused: {message}"
+        return f"The host key {fingerprint} was rejected: {message}"
 
     def _execute(
         self,
@@ -181,21 +183,21 @@ class SshConnector(Connector):
     ) -> RawResult | None:
         mark = secrets.token_hex(16)
         frame = _frame(mark, script, stdin or b"", timeout)
-        with _fed(self.command_line(GUARDED), frame) as process:
+        with _run_with_input(self.command_line(GUARDED), frame) as process:
             try:
                 output, errors = process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
                 return None
         stdout = _after(mark, output)
         if stdout is None:
-            raise self._not_run(errors or output, process.returncode)
+            raise self._login_error(errors or output, process.returncode)
         stderr, code = self._result(mark, _after(mark, errors) or b"")
         return RawResult(code, stdout, stderr)
 
     def _follow(self, script: str) -> Iterator[str | int]:
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", b"", None)
-        with _fed(self.command_line(GUARDED), frame) as process:
+        with _run_with_input(self.command_line(GUARDED), frame) as process:
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             before: list[str] | None = []
@@ -209,7 +211,7 @@ class SshConnector(Connector):
                     before.append(text)
             errors = process.stderr.read()
             if before is not None:
-                raise self._not_run(errors or "\n".join(before).encode(), process.wait())
+                raise self._login_error(errors or "\n".join(before).encode(), process.wait())
             yield self._result(mark, _after(mark, errors) or b"")[1]
 
     def _result(self, mark: str, errors: bytes) -> tuple[bytes, int]:
@@ -220,25 +222,25 @@ class SshConnector(Connector):
         stderr, separator, code = errors.rpartition(f"{mark} ".encode())
         if not separator:
             raise ConnectionFailed(
-                f"{self._where()}: the connection was lost while a command ran; it may or may not"
-                " have had its effect: run it again"
+                f"{self._where()}: The connection was lost while a command was running, so it may"
+                " or may not have taken effect. Try again."
             )
         return stderr, int(code.split(maxsplit=1)[0])
 
-    def _not_run(self, output: bytes, code: int) -> ConnectionFailed:
+    def _login_error(self, output: bytes, code: int) -> ConnectionFailed:
         """Return the error of a login that ran no command; `output` is what was printed instead."""
         self._require_not_ended()
         text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
         where, user = self._where(), self._target().user
-        advice = f"check that {user}'s login shell runs commands there: ssh ... {user}@... true"
+        advice = f"Check that {user}'s login shell can run commands with `ssh {user}@HOST true`."
         if user != "root":
             advice = (
-                f"let {user} use sudo without a password (NOPASSWD: ALL), or log in with"
-                f' `user = "root"`; and {advice}'
+                f"Allow {user} to use sudo without a password (NOPASSWD: ALL), or set"
+                f' user = "root". {advice}'
             )
+        detail = f": {sentence(text)}" if text else "."
         return ConnectionFailed(
-            f"{where}: the login ended with exit {code} before a command ran:"
-            f" {text or '(no message)'}: {advice}"
+            f"{where}: The session exited with code {code} before the command ran{detail} {advice}"
         )
 
     def close(self) -> None:
@@ -292,7 +294,7 @@ class _Connection:
                 return True
             _, unfit, name = line.decode("utf-8", "replace").partition(UNFIT)
             if unfit:
-                self.unfit_system = name.partition("=")[2].strip('"\r\n') or "its system"
+                self.unfit_system = name.partition("=")[2].strip('"\r\n') or "The host"
         return False
 
     def _read(self) -> None:
@@ -311,7 +313,7 @@ class _Connection:
 
 
 @contextmanager
-def _fed(command: list[str], content: bytes) -> Iterator[subprocess.Popen[bytes]]:
+def _run_with_input(command: list[str], content: bytes) -> Iterator[subprocess.Popen[bytes]]:
     """Run a command with this standard input, which stays open until the block ends.
 
     Then the command is killed here, and the end of its input ends it on the host.

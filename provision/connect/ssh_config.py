@@ -70,6 +70,6 @@ def target(host: Host) -> Target:
         timeout=SECONDS,
     )
     if done.returncode != 0:
-        raise ValueError(f"ssh -G {host.ssh_address}: {done.stderr.strip()}")
+        raise ValueError(f"`ssh -G {host.ssh_address}` failed: {done.stderr.strip()}")
     resolved = dict(line.split(" ", 1) for line in done.stdout.splitlines() if " " in line)
     return Target(resolved["hostname"], int(resolved["port"]), resolved["user"])

@@ -29,6 +29,7 @@ from provision.host.supervisord import supervision
 from provision.inventory.model import Host, Inventory
 from provision.report import Reporter, StepCounts
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import sentence
 
 #: Time limits in seconds; removing a host with thousands of jobs takes minutes on a busy machine.
 ROSTER_SECONDS, STEP_SECONDS = 60, 600
@@ -56,7 +57,7 @@ def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, StepC
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory)
         if not orphans:
-            reporter.note(f"no orphans: no host of {inventory.cluster.name} lists one")
+            reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
         tallies = _destroy(inventory, orphans, reporter)
         remaining = [host for host in orphans if tallies[host.name].failed]
         _update_rosters(inventory, rosters.roster_file([*inventory.hosts, *remaining]))
@@ -119,29 +120,31 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                 if done.exit_code != 0:
                     reason = done.stderr.strip()[-OUTPUT_CHARACTERS:] or "no message"
                     raise NotRemoved(
-                        f"{name}: could not {description}: {reason}: correct that, and run"
-                        " destroy again"
+                        f"{name}: Could not {description}: {sentence(reason)} Fix the problem and"
+                        " run `fab destroy` again."
                     )
 
             end = supervision.terminate(python(inventory), fill["folder"], users, now=True)
             heal, source = with_own_copy(python(inventory), fill["folder"], EndFaults(wait=False))
             folders = removal.FOLDERS.format(**fill)
-            step("check that provision made its folder", removal.REQUIRE_OURS.format(**fill))
+            step("verify the data directory", removal.REQUIRE_OURS.format(**fill))
             try:
-                step("end its faults", removal.END_FAULTS.format(end_faults=heal, **fill), source)
+                step(
+                    "heal active faults", removal.END_FAULTS.format(end_faults=heal, **fill), source
+                )
             except NotRemoved:
                 # On this machine the next steps end the faults too: cuts go with the namespace or
                 # the folder, and limits go with their processes and control groups.
                 if not connector.is_local:
                     raise
-            step("remove its unit", removal.UNIT.format(**fill))
-            step("end its processes", end.command, end.stdin)
-            unmount = disk.command("unmount its disk", inventory, host, ManageDisk(step="remove"))
+            step("remove the systemd unit", removal.UNIT.format(**fill))
+            step("stop all processes", end.command, end.stdin)
+            unmount = disk.command("unmount the disk", inventory, host, ManageDisk(step="remove"))
             step(
                 unmount.reason, removal.DISK.format(unmount=unmount.command, **fill), unmount.stdin
             )
-            step("remove its control groups", removal.GROUPS.format(**fill))
-            step("remove its folders and users", f"{MACHINE_LOCK} sh -c {quote(folders)}")
+            step("remove cgroups", removal.GROUPS.format(**fill))
+            step("remove directories and users", f"{MACHINE_LOCK} sh -c {quote(folders)}")
             if not tallies[name].changed:
                 tallies[name].ok += 1
 

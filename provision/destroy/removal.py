@@ -14,7 +14,7 @@ from provision.host.layout import unit_name, unit_path, user_comment
 from provision.inventory.model import Host, Inventory
 
 CHANGED = "removed: "
-NOT_OURS = "has no {mark} in it: provision did not make it, and it is left as it is"
+NOT_OURS = "was not created by faultline (it has no {mark} file), so it was left untouched."
 REQUIRE_OURS = """
 {ours}
 if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit 1; fi
@@ -24,7 +24,7 @@ if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit
 END_FAULTS = """
 records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
 {end_faults} >/dev/null && exit 0
-echo "If this persists, undo them by hand and delete their records:" $records >&2; exit 1
+echo "If this persists, undo the faults manually and delete their records:" $records >&2; exit 1
 """
 # An environment without the module is incomplete, and has made no groups.
 GROUPS = """
@@ -35,7 +35,7 @@ fi
 """
 DISK = """
 [ -e {folder}/disk.img ] || [ -n "$(find {folder}/disk -maxdepth 0 -type d 2>/dev/null)" ] || exit 0
-{unmount} && echo '{changed}its disk'
+{unmount} && echo '{changed}the disk'
 """
 UNIT = """
 set -e

@@ -44,6 +44,7 @@ PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 FREE_BYTES = 2 << 30  # below this much free space doctor warns
 HOST_SECONDS = 60
+TRY_AGAIN = "Fix the problem and run `fab doctor` again."
 
 
 @dataclass(frozen=True)
@@ -98,7 +99,7 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
         done = connector.run(command, check=False, timeout=HOST_SECONDS)
         return done.exit_code, done.stdout if done.exit_code == 0 else done.stderr
 
-    findings = [Finding(OK, "ssh", "answers, and commands run as root")]
+    findings = [Finding(OK, "ssh", "reachable, with root access")]
     if python := version(run(f"{server_commands.python(inventory)} -V")[1]):
         findings += _python(python)
     findings += _programs(inventory, run)
@@ -107,9 +108,9 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     findings += _try((CGROUPS, *PARTITIONS), run)
     others = f"find {host.data} -mindepth 2 -maxdepth 2 -type d ! -name env"
     _, folders = run(f"{others} ! -path '{inventory.cluster_folder(host)}/*' 2>/dev/null")
-    fix = "nothing, if that is in use; else destroy it"
+    fix = "Destroy that cluster if it is no longer in use."
     for folder in folders.split():
-        text = f"data folder {folder} of another cluster"
+        text = f"data directory {folder} belongs to another cluster"
         findings.append(Finding(WARNING, "leftover", text, fix))
     return findings
 
@@ -126,7 +127,7 @@ def _on_hosts(
     for name, result in results.items():
         if isinstance(result, ConnectorError):
             text = str(result).removeprefix(f"{name} ").removeprefix(f"{name}: ")
-            yield Finding(PROBLEM, f"{name} ssh", text, "correct that, and run it again")
+            yield Finding(PROBLEM, f"{name} ssh", text, TRY_AGAIN)
         elif isinstance(result, Exception):
             raise result
         else:
@@ -168,21 +169,25 @@ def _finding(
 
 
 def _root() -> Iterator[Finding]:
-    problem = "without root, hosts need namespaces of your own, which cannot be made"
-    fix = f'{own_namespaces.remedy()}; or write connection = "auto", or type: {sudo_command()}'
-    text = "in namespaces of your own" if own_namespaces.is_only_user() else "running as root"
+    problem = "not running as root, and cannot create a user namespace"
+    fix = (
+        f'{own_namespaces.remedy()} Alternatively, set connection = "auto", or run'
+        f" `{sudo_command()}`."
+    )
+    text = "in a user namespace" if own_namespaces.is_only_user() else "running as root"
     missing = placement.missing_capabilities()
     if os.geteuid() == 0 and missing:
-        problem = f"lacks the capabilities {', '.join(missing)}"
-        fix = "start the container with the flags in docs/hosts.md"
+        problem = f"missing capabilities ({', '.join(missing)})"
+        fix = "Start the container with the flags listed in docs/hosts.md."
     yield _finding(os.geteuid() == 0 and not missing, "root", text, problem, fix)
 
 
 def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
     reason = inventory.cluster.fallback or placement.obstacle()
     text = f"plain processes on {inventory.cluster.subnet}"
-    fix = f"only the word count can be cut, and not by a firewall; more than {placement.REMEDY}"
-    yield _finding(not reason, "hosts", text, f"{text}, not namespaces: {reason}", fix, WARNING)
+    problem = f"{text}, because namespaces are unavailable. {reason}"
+    fix = f"Without a firewall, only the word count can be partitioned. {placement.REMEDY}"
+    yield _finding(not reason, "hosts", text, problem, fix, WARNING)
 
 
 def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> Iterator[Finding]:
@@ -193,43 +198,43 @@ def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> It
         yield from _redis(facts)
     for name in needed_programs(inventory):
         if name in facts.missing and facts.may_install:
-            yield Finding(OK, name, "not there yet: `fab provision` installs it")
+            yield Finding(OK, name, "will be installed by `fab provision`")
         elif name in facts.missing:
-            yield Finding(PROBLEM, name, "not there", remedy(facts.package_manager, [name]))
+            yield Finding(PROBLEM, name, "not installed", remedy(facts.package_manager, [name]))
         elif name != "redis-server" and "python" not in name:
             yield Finding(OK, name, "works")
 
 
 def _redis(facts: Facts) -> Iterator[Finding]:
     if facts.server_problems:
-        text, fix = "; ".join(facts.server_problems), "correct that, and run it again"
+        text, fix = " ".join(facts.server_problems), TRY_AGAIN
         yield Finding(
             PROBLEM, "python" if text.startswith("[cluster]") else "redis-server", text, fix
         )
     elif "redis-server" not in facts.missing:
         text = dotted(facts.redis)
-        old = f"{facts.server} is {text}, needed is 7.0 or later"
+        old = f"{facts.server} is {text}, but 7.0 or later is required"
         yield _finding(facts.redis >= REDIS_AT_LEAST, "redis-server", text, old, CONDA_REDIS)
 
 
 def _python(python: tuple[int, ...]) -> Iterator[Finding]:
-    text, fix = dotted(python), "use Python 3.11 or later"
+    text, fix = dotted(python), "Use Python 3.11 or later."
     yield _finding(python >= PYTHON_AT_LEAST, "python", text, text, fix)
 
 
 def _compiled_kernel() -> Iterator[Finding]:
     try:
         extension.build()
-        yield Finding(OK, "counting", "the compiled kernel is built, for hosts like this machine")
+        yield Finding(OK, "counting", "C extension built for this platform")
     except (extension.CannotBuild, OSError) as error:
-        text = f"hosts count in plain Python, which is slower: {error}"
+        text = f"Hosts will count in pure Python, which is slower. {error}"
         yield Finding(WARNING, "counting", text, extension.fix())
 
 
 def _disk(available: str, folder: str) -> Iterator[Finding]:
     free = int(available)
-    text = f"{free / (1 << 30):.1f} GB free below {folder}"
-    fix = "free some: Redis' checkpoints and logs go there"
+    text = f"{free / (1 << 30):.1f} GB free in {folder}"
+    fix = "Free up some space for Redis checkpoints and logs."
     yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
 
 
@@ -238,18 +243,18 @@ def _cgroups() -> Iterator[Finding]:
         tree = hierarchy()
         if os.geteuid() == 0:
             tree.self_test(f"doctor-{secrets.token_hex(3)}")
-        without = "none with the cpu controller may be changed: slow-worker works by signals"
+        without = "no writable cpu controller, so slow-worker uses signals"
         text = f"v{tree.version}, with the cpu controller" if tree.version else without
         yield Finding(OK, "cgroups", text)
     except GroupError as error:
-        yield Finding(WARNING, "cgroups", str(error), "slowing workers down needs it")
+        yield Finding(WARNING, "cgroups", str(error), "Fix this before using `fab slow-worker`.")
 
 
 def _leftovers(inventory: Inventory) -> Iterator[Finding]:
     """Yield what other clusters, or earlier versions of this one, have on this machine."""
     running, found = leftovers(inventory)
     if running:
-        text = f"{', '.join(running)}: running, so somebody may use them"
+        text = f"{', '.join(running)}: running and possibly in use"
         yield Finding(OK, "other clusters", text)
     findings = [Finding(WARNING, "leftover", each.text, each.fix) for each in found]
     yield from findings or [Finding(OK, "leftovers", "none")]
@@ -269,19 +274,19 @@ def _faults(inventory: Inventory) -> Iterator[Finding]:
     findings = []
     for name, faults in results.items():
         if isinstance(faults, ConnectorError):
-            text = f"unknown on {name}: {str(faults).removeprefix(f'{name}: ')}"
-            findings.append(Finding(WARNING, "faults", text, "correct that, and run it again"))
+            text = f"cannot check {name}: {str(faults).removeprefix(f'{name}: ')}"
+            findings.append(Finding(WARNING, "faults", text, TRY_AGAIN))
             continue
         if isinstance(faults, Exception):
             raise faults
         for fault in faults:
             text = f"{fault['target']} on {name} is {fault['text']}"
             if fault["stale"]:
-                text = f"{text}: left behind, its timer is gone"
-                fix = f"`fab provision` ends it, and so does `fab heal --only {fault['id']}`"
+                text = f"{text}, and the timer that would heal it is gone"
+                fix = f"Run `fab provision` or `fab heal --only {fault['id']}` to heal it."
                 findings.append(Finding(PROBLEM, "fault", text, fix))
             else:
                 text = f"{text}, {fault['seconds_left']:.0f} s left ({fault['id']})"
-                fix = f"it ends by itself; sooner with `fab heal --only {fault['id']}`"
+                fix = f"It heals automatically. Run `fab heal --only {fault['id']}` to end it now."
                 findings.append(Finding(WARNING, "fault", text, fix))
-    yield from findings or [Finding(OK, "faults", "none in force")]
+    yield from findings or [Finding(OK, "faults", "none active")]

@@ -53,28 +53,28 @@ def leftovers(inventory: Inventory) -> tuple[list[str], list[Leftover]]:
     running = sorted(name for name, items in by_cluster.items() if any(i.pids for i in items))
     found = [
         Leftover(
-            f"of cluster {name}, which has no process: {_first(items)}",
-            "if nobody needs it, `fab destroy --inventory FILE` with its inventory;"
+            f"cluster {name} is not running, but still has {_summarize(items)}",
+            "If it is no longer needed, run `fab destroy --inventory FILE` with its inventory."
             f" {_by_hand(items)}",
         )
         for name, items in sorted(by_cluster.items())
         if name not in running
     ]
     if own:
-        text = f"of this cluster, but not in its inventory: {_first(own)}"
-        by_hand = "" if any(item.pids for item in own) else f"; {_by_hand(own)}"
-        found.insert(0, Leftover(text, f"`fab destroy --orphans`{by_hand}"))
+        text = f"part of this cluster, but not in its inventory: {_summarize(own)}"
+        by_hand = "" if any(item.pids for item in own) else f" {_by_hand(own)}"
+        found.insert(0, Leftover(text, f"Run `fab destroy --orphans`.{by_hand}"))
     return running, found
 
 
-def _first(items: Sequence[_Item]) -> str:
+def _summarize(items: Sequence[_Item]) -> str:
     more = len(items) - SHOWN
     texts = [item.text for item in items[:SHOWN]]
     return ", ".join(texts) + (f", and {more} more" if more > 0 else "")
 
 
 def _by_hand(items: Sequence[_Item]) -> str:
-    return f"or by hand: {'; '.join(item.command for item in items)}"
+    return f"To clean up by hand: {'; '.join(item.command for item in items)}"
 
 
 def _items(inventory: Inventory) -> Iterator[_Item]:
@@ -89,8 +89,8 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
         owner = folder.parent.name
         if owner != inventory.cluster.name or folder.name not in hosts:
             pids = [pid for pid, _, cwd in processes if f"{cwd}/".startswith(f"{folder}/")]
-            unmount = f"umount {folder}/disk; " * os.path.ismount(folder / "disk")
-            yield _Item(owner, f"data folder {folder}", pids, f"{unmount}rm -r {folder}")
+            unmount = f"umount {folder}/disk; " if os.path.ismount(folder / "disk") else ""
+            yield _Item(owner, f"data directory {folder}", pids, f"{unmount}rm -r {folder}")
     comment = user_comment("")
     # Where root is the only user, clusters have no users, and others' processes are not in sight.
     for user in pwd.getpwall() if inventory.redis_user != "root" else ():

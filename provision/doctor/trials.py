@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from provision.host import server_commands
 from provision.inventory.model import Inventory
 
-MODULE = "load the kernel module; in a container, docs/hosts.md has the flags that allow it"
-OTHERS = "; the others work without"
+MODULE = "Load the kernel module. In a container, see docs/hosts.md for the required flags."
+OTHERS = "Other faults are not affected."
 HTB = (
     "unshare -n sh -c 'tc qdisc add dev lo root handle 1: htb"
     " && tc class add dev lo parent 1: classid 1:1 htb rate 1mbit burst 16kb'"
@@ -20,7 +20,7 @@ HTB = (
 #: The two ways to delay packets.
 NETEM = f"{HTB} && unshare -n tc qdisc add dev lo root netem delay 1ms"
 NFQUEUE = "unshare -n iptables -w -t mangle -A INPUT -j NFQUEUE --queue-bypass"
-DELAY_REMEDY = "as root of the machine try `modprobe sch_netem` or `modprobe xt_NFQUEUE`"
+DELAY_REMEDY = "Try `modprobe sch_netem` or `modprobe xt_NFQUEUE` as root on the machine."
 
 
 @dataclass(frozen=True)
@@ -44,29 +44,29 @@ PARTITIONS = (
         "packets by chance",
         "unshare -n iptables -w -A INPUT -m statistic --mode random --probability 0.5 -j DROP",
         False,
-        f"partition --loss will be refused{OTHERS}",
+        f"`fab partition --loss` is unavailable. {OTHERS}",
     ),
     CapabilityCheck(
         "packets of a user",
         "unshare -n iptables -w -A OUTPUT -m owner --uid-owner 0 -j DROP",
         False,
-        f"partition --links will be refused{OTHERS}",
+        f"`fab partition --links` is unavailable. {OTHERS}",
     ),
-    CapabilityCheck("htb", HTB, False, f"partition --rate will be refused{OTHERS}"),
+    CapabilityCheck("htb", HTB, False, f"`fab partition --rate` is unavailable. {OTHERS}"),
     CapabilityCheck(
         "netem or NFQUEUE",
         f"{NETEM} || {NFQUEUE}",
         False,
-        f"{DELAY_REMEDY}; partition --delay and --jitter will be refused{OTHERS}",
+        f"`fab partition --delay` and --jitter are unavailable. {OTHERS} {DELAY_REMEDY}",
     ),
 )
 CGROUPS = CapabilityCheck(
     "cgroups",
     "[ -w /sys/fs/cgroup/cpu ] ||"
     " { [ -w /sys/fs/cgroup ] && grep -qw cpu /sys/fs/cgroup/cgroup.controllers; }"
-    " || { echo none with the cpu controller may be changed >&2; exit 1; }",
+    " || { echo no writable cpu controller >&2; exit 1; }",
     False,
-    "nothing to do: slow-worker works by signals instead",
+    "No action is needed. `fab slow-worker` will use signals instead.",
 )
 
 
@@ -74,7 +74,7 @@ def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
     """Return the check that starts a node with the inventory's server; none in other modes."""
     if not server_commands.is_raft(inventory):
         return []
-    fix = "name a Redis 7.2 and a RedisRaft built for it: docs/replication.md"
+    fix = "Use Redis 7.2 and a RedisRaft module built for it (see docs/replication.md)."
     return [CapabilityCheck("raft", server_commands.trial(inventory), True, fix)]
 
 
@@ -84,7 +84,7 @@ def disk_trials(inventory: Inventory) -> list[CapabilityCheck]:
         "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
         " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"
     )
-    fix = "it needs this machine's root, and loop devices; or leave [cluster] disk out"
+    fix = "Run as root on a machine with loop devices, or remove [cluster] disk from the inventory."
     trial = CapabilityCheck("[cluster] disk", f"unshare --mount sh -ec '{mount}'", True, fix)
     return [trial] if inventory.cluster.disk else []
 

@@ -28,13 +28,13 @@ def refusal(inventory: Inventory) -> str:
     """Return why a cluster's hosts have no disks of their own, with the remedy; "" if they have."""
     if not inventory.cluster.disk:
         return (
-            'it needs root, and a disk of its own for each host: write disk = "2GiB" under'
-            f" [cluster] in {inventory.path}, and run fab provision"
+            'Disk faults require root and a separate disk for each host. Set disk = "2GiB" under'
+            f" [cluster] in {inventory.path} and run `fab provision`."
         )
     if inventory.redis_user == "root":
         return (
-            f"[cluster] disk in {inventory.path} needs this machine's root, who alone may mount:"
-            f" leave the key out, or type: {sudo_command()}"
+            f"[cluster] disk in {inventory.path} requires root, because only root can mount disks."
+            f" Remove the setting, or run `{sudo_command()}`."
         )
     return ""
 
@@ -49,17 +49,17 @@ def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     """Mount an image that is there, before any step looks for the host's data; end power cuts."""
     if inventory.cluster.disk and "loop" not in facts.disk:
         raise PreconditionError(
-            "[cluster] disk needs loop devices, and there is no /dev/loop-control: try `modprobe"
-            " loop`, start a container with --privileged, or leave the key out"
+            "[cluster] disk requires loop devices, but /dev/loop-control does not exist. Run"
+            " `modprobe loop`, start the container with --privileged, or remove the setting."
         )
     if "image" in facts.disk and not {"mounted", "linked"} <= facts.disk:
         # Programs that could not start without it wait ever longer between their tries.
         notify = (RELOAD,) if facts.programs else ()
-        mount = command("mount its disk", inventory, host, ManageDisk(step="mount"))
+        mount = command("mount the disk", inventory, host, ManageDisk(step="mount"))
         yield replace(mount, notify=notify)
     cuts = [fault["id"] for fault in facts.faults if fault["keeps_down"] == ALL_PROGRAMS]
     if cuts and facts.programs is not None:  # otherwise they end with the faults left behind
-        yield command("give it power again", inventory, host, EndFaults(ids=cuts))
+        yield command("restore power", inventory, host, EndFaults(ids=cuts))
 
 
 def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
@@ -69,10 +69,10 @@ def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> It
         return
     if size:
         make = ManageDisk(step="make", size=size)
-        yield command(f"make a disk of {size >> 20:,} MiB", inventory, host, make)
+        yield command(f"create a {size >> 20:,} MiB disk", inventory, host, make)
     if f"{folder}/run" in facts.paths:
         users = [inventory.worker_user, inventory.redis_user]
         end = terminate(server_commands.python(inventory), folder, users)
         yield replace(end, command=f"{save_redis} </dev/null && {end.command}")
-    place = "its disk" if size else "the machine's disk"
-    yield command(f"move its data to {place}", inventory, host, ManageDisk(step="move", size=size))
+    place = "the host's disk" if size else "the machine's disk"
+    yield command(f"move data to {place}", inventory, host, ManageDisk(step="move", size=size))

@@ -21,6 +21,7 @@ from provision.connect.contract import ConnectorError
 from provision.connect.netns import NAMESPACES
 from provision.inventory.checks import switch_address
 from provision.inventory.model import Host, Inventory
+from provision.reporting.formats import sentence
 
 BRIDGE = "br0"
 KILL_SECONDS = 30  # large processes end slowly on a busy machine
@@ -36,7 +37,7 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
     hosts = list(hosts)
     switch = inventory.switch_namespace
     ports = _links(switch)
-    changed = {host.name for host in hosts if not _is_whole(inventory, host, ports)}
+    changed = {host.name for host in hosts if not _is_configured(inventory, host, ports)}
     if check or not changed:
         return changed
     missing = [name for name in (switch, *_names(inventory, hosts)) if not _usable(name)]
@@ -138,8 +139,8 @@ def kill_processes(names: Iterable[str]) -> None:
         time.sleep(POLL_SECONDS)
         if time.monotonic() > deadline:
             raise ConnectorError(
-                f"processes {remaining} in {', '.join(names)} do not die: look at them with"
-                " `ps -o pid,stat,wchan,args`, then run it again"
+                f"Could not kill processes {remaining} in {', '.join(names)}. Inspect them with"
+                " `ps -o pid,stat,wchan,args`, then try again."
             )
 
 
@@ -191,7 +192,7 @@ def _is_switch(inventory: Inventory, links: dict[str, dict[str, Any]]) -> bool:
     return _is_up(bridge) and _addresses(bridge) == [address] and _is_up(links.get("lo"))
 
 
-def _is_whole(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
+def _is_configured(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
     port = ports.get(port_name(host))
     if not _is_switch(inventory, ports) or not _is_up(port) or (port or {}).get("master") != BRIDGE:
         return False
@@ -220,6 +221,7 @@ def _batch(namespace: str | None, lines: list[str], *before: str) -> None:
     )
     if done.returncode != 0:
         raise ConnectorError(
-            f"`ip {' '.join(options)}` refused one of {lines}: {done.stderr.strip()}:"
-            " `fab doctor` checks what the kernel offers"
+            f"Could not configure the network: {sentence(done.stderr.strip())} The commands passed"
+            f" to `{' '.join(['ip', *options])}` were {lines}. Run `fab doctor` to check what the"
+            " kernel supports."
         )

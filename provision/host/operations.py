@@ -55,7 +55,7 @@ def packages(facts: Facts) -> Iterator[Action]:
     Raises PreconditionError with the command to type, if provision may not install packages.
     """
     if not facts.missing:
-        yield NoOp("all programs are there")
+        yield NoOp("all programs are installed")
         return
     if not facts.may_install:
         raise PreconditionError(system_programs.refusal(facts.package_manager, facts.missing))
@@ -83,8 +83,8 @@ def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
         return
     if user and user.comment != comment:
         raise PreconditionError(
-            f"user {name} is there and provision did not make it (its comment is"
-            f' "{user.comment}", not "{comment}"): choose another cluster name, or remove the user'
+            f"The user {name} already exists and was not created by faultline (its comment is"
+            f' "{user.comment}", not "{comment}"). Choose another cluster name, or remove the user.'
         )
     if user:
         yield NoOp(f"user {name} exists")
@@ -97,7 +97,8 @@ group=--user-group
 if line=$(getent group {name}); then
     group='--gid {name}'
     if [ -n "${{line##*:}}" ]; then
-        echo "there is a group {name}, with members ${{line##*:}}: remove it (groupdel {name})" >&2
+        echo "The group {name} already exists and has members (${{line##*:}})." \\
+            'Remove it with `groupdel {name}`.' >&2
         exit 1
     fi
 fi
@@ -111,13 +112,13 @@ def existing_user(facts: Facts, name: str) -> Iterator[Action]:
     """Require a user that somebody else made: provision never creates or removes it."""
     if name not in facts.users:
         raise PreconditionError(
-            f'[workers] user = "{name}": no such user on this host: create it, or leave the key'
-            " out and the cluster makes its own"
+            f'[workers] user "{name}" does not exist on this host. Create the user, or remove the'
+            " setting to have one created for you."
         )
     if facts.users[name].uid == "0":
         raise PreconditionError(
-            f'[workers] user = "{name}": is root on this host (its number is 0), and workers must'
-            " not be: name another user, or leave the key out"
+            f'[workers] user "{name}" has UID 0 on this host, but workers must not run as root.'
+            " Choose another user, or remove the setting."
         )
     yield NoOp(f"user {name} exists")
 
@@ -129,14 +130,16 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
     """
     if facts.exposed:
         raise PreconditionError(
-            f"data folder {path}: others than root may change {', '.join(sorted(facts.exposed))},"
-            " and could put links there that root would follow: remove their write permission, or"
-            " choose another `data`"
+            f"The data directory {path} is unsafe, because non-root users can write to"
+            f" {', '.join(sorted(facts.exposed))} and could plant symlinks there. Remove their"
+            " write permission, or set `data` to another directory."
         )
     if path in facts.paths:
         yield NoOp(f"{path} exists")
         return
-    yield Command(f"create {path}", f"{MACHINE_LOCK} sh -c {shlex.quote(_marked(facts, path))}")
+    yield Command(
+        f"create {path}", f"{MACHINE_LOCK} sh -c {shlex.quote(_create_base_script(facts, path))}"
+    )
 
 
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
@@ -146,7 +149,7 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
     """
     for action in marked_folder(facts, path, kind):
         if isinstance(action, Command):
-            script = f"{_marked(facts, base)} && {action.command}"
+            script = f"{_create_base_script(facts, base)} && {action.command}"
             yield replace(action, command=f"{MACHINE_LOCK} sh -c {shlex.quote(script)}")
         else:
             yield action
@@ -159,20 +162,20 @@ def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action
     """
     if path in facts.foreign:
         raise PreconditionError(
-            f"{path} is there and has no {MARK} in it: provision did not make it, and touches"
-            " nothing in it: move it away, or choose another `data` folder or cluster name"
+            f"{path} already exists and was not created by faultline (it has no {MARK} file)."
+            " Move it out of the way, or choose another `data` directory or cluster name."
         )
     mark = f"echo {content} >>{path}/{MARK}" if content else f"touch {path}/{MARK}"
     (action,) = directory(facts, path, "root", "root", 0o755)
     if isinstance(action, Command):
         yield replace(action, command=f"{action.command} && {mark}")
     elif f"{path}/{MARK}" not in facts.paths:
-        yield Command(f"mark {path} as made by provision", mark)
+        yield Command(f"mark {path} as created by faultline", mark)
     else:
         yield action
 
 
-def _marked(facts: Facts, base: str) -> str:
+def _create_base_script(facts: Facts, base: str) -> str:
     mode = 755 if facts.is_root else 700
     make = f"mkdir -p {base} && chmod {mode} {base} && touch {base}/{MARK}"
     # An ordinary user's may be in a folder in which others can make it first.
@@ -184,12 +187,12 @@ def directory(facts: Facts, path: str, owner: str, group: str, mode: int) -> Ite
     current = facts.paths.get(path)
     if current and current.kind != "directory":
         raise PreconditionError(
-            f"{path} is a {current.kind}, not a directory: move it away, run it again"
+            f"{path} exists but is not a directory. Move it out of the way and try again."
         )
     if current and (current.mode, current.owner, current.group) == (f"{mode:o}", owner, group):
-        yield NoOp(f"{path} is right")
+        yield NoOp(f"{path} is up to date")
         return
-    reason = f"owner and mode of {path}" if current else f"create {path}"
+    reason = f"set the owner and mode of {path}" if current else f"create {path}"
     owned = f" -o {owner} -g {group}" if facts.is_root else ""
     yield Command(reason, f"install -d{owned} -m {mode:o} {path}")
 
@@ -215,24 +218,28 @@ def file(
         sha256 = hashlib.sha256(content).hexdigest()
     current = facts.paths.get(path)
     if current and current.kind == "directory":
-        raise PreconditionError(f"{path} is a directory, not a file: move it away, run it again")
+        raise PreconditionError(
+            f"{path} is a directory, not a file. Move it out of the way and try again."
+        )
     if not current or current.kind != "file" or current.sha256 != sha256:
         reason = f"change {path}" if current else f"create {path}"
         data = content if isinstance(content, bytes) else content()
         yield WriteFile(reason, path, data, owner, group, mode, secret, notify)
     elif (current.mode, current.owner, current.group) == (f"{mode:o}", owner, group):
-        yield NoOp(f"{path} is right")
+        yield NoOp(f"{path} is up to date")
     else:
         quoted = shlex.quote(path)
         chown = f"chown {owner}:{group} {quoted} && " if facts.is_root else ""
-        yield Command(f"owner and mode of {path}", f"{chown}chmod {mode:o} {quoted}")
+        yield Command(f"set the owner and mode of {path}", f"{chown}chmod {mode:o} {quoted}")
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
     """Point a symbolic link to `target`; an existing link is replaced atomically."""
     current = facts.paths.get(path)
     if current and current.kind == "directory":
-        raise PreconditionError(f"{path} is a directory, not a link: move it away, run it again")
+        raise PreconditionError(
+            f"{path} is a directory, not a link. Move it out of the way and try again."
+        )
     if current and current.target == target:
         yield NoOp(f"{path} points to {target}")
         return
@@ -243,7 +250,7 @@ def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
 def quarantine_data(path: str) -> Iterator[Action]:
     """Rename Redis' damaged data, so that Redis starts without them. They are kept."""
     yield Command(
-        f"set the damaged {path} aside: Redis starts empty, and its peers fill it",
+        f"set the damaged {path} aside (Redis will start empty and recover from its peers)",
         f"[ ! -e {path} ] || mv -T {path} {path}.damaged-$(date +%Y%m%d-%H%M%S)",
     )
 
@@ -255,7 +262,7 @@ def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) 
         yield NoOp(f"{target} is installed")
         return
     bundle = f"{run}/{name}.pyz"
-    yield WriteFile(f"send the Python environment {name}", bundle, content)
+    yield WriteFile(f"upload the Python environment {name}", bundle, content)
     # The installation of a killed run may still be running. It then ends first, and removes its
     # bundle.
     python = shlex.quote(facts.python_path)
@@ -273,7 +280,7 @@ def unused_environments(
     """
     others = facts.environments - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):
-        yield NoOp("no environment is unused")
+        yield NoOp("no unused environments")
         return
     script = f"{unused_script(cluster_folder)} | sed 's#^#{cluster_folder}/env/#' | xargs -r rm -rf"
     yield Command(
@@ -290,7 +297,7 @@ def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Ite
     for number, address, process, directory in facts.listeners:
         if number == port and not f"{directory}/".startswith(f"{folder}/"):
             raise PreconditionError(
-                f"port {port} on {address} is taken by {process}, which is not ours: stop it, or"
-                f" choose another [redis] {key}"
+                f"Port {port} on {address} is already in use by {process}. Stop that process, or"
+                f" change [redis] {key}."
             )
-    yield NoOp(f"port {port} is ours to use")
+    yield NoOp(f"port {port} is available")

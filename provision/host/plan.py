@@ -98,7 +98,7 @@ class Plan:
             )
             if done.exit_code != 0:
                 output = (done.stderr.strip() or done.stdout.strip())[-OUTPUT_CHARACTERS:]
-                raise ConnectorError(f"could not {action.reason}: {output or '(no message)'}")
+                raise ConnectorError(f"Could not {action.reason}: {output or '(no message)'}")
         elif isinstance(action, WriteFile):
             self.connector.put(
                 action.content,
@@ -113,7 +113,7 @@ class Plan:
         if not isinstance(action, WriteFile):
             return ""
         if action.secret:
-            return "(its content is a secret and not shown)\n"
+            return "(secret content not shown)\n"
         try:
             new = action.content.decode()
         except UnicodeDecodeError:

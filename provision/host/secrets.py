@@ -47,7 +47,9 @@ class Secrets:
             if user not in self._values:
                 value = self._fetch(user, self.hashes[user])
                 if hashlib.sha256(value).hexdigest() != self.hashes[user]:
-                    raise ValueError(f"the {user} secret changed while it was read: run it again")
+                    raise ValueError(
+                        f"The {user} password changed while it was being read. Try again."
+                    )
                 self._values[user] = value
             return self._values[user]
 

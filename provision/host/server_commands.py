@@ -36,13 +36,13 @@ def python(inventory: Inventory) -> str:
     """Return a shell word for the path of the hosts' Python, empty if they have none."""
     is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
     if path := inventory.cluster.python:  # root runs it only if no other user may change it
-        first = [f'$([ -n "$({_others(inventory, path)})" ] || echo {path})']
+        first = [f'$([ -n "$({_unsafe_paths_script(inventory, path)})" ] || echo {path})']
     else:
         first = [*map(shlex.quote, system_programs.own_python(one_user) if is_local else ())]
     return system_programs.python_word(first)
 
 
-def _others(inventory: Inventory, path: str) -> str:
+def _unsafe_paths_script(inventory: Inventory, path: str) -> str:
     """Return a script that prints the parts of a path that other users than root may change."""
     return ":" if inventory.redis_user == "root" else exposed_script(path)
 
@@ -81,22 +81,23 @@ def problems_script(inventory: Inventory) -> str:
         if not path:
             continue
         setting = f'{key} = "{path}"'
-        user = "Redis' user" if "redis" in key else "the workers' user"
-        missing = shlex.quote(f"{setting}: there is no such file on this host: copy it there")
+        user = "The Redis user" if "redis" in key else "The worker user"
+        missing = shlex.quote(f"{setting}: The file does not exist on this host. Copy it there.")
         closed = shlex.quote(
-            f"{setting}: {user} may not open it: move it, or change its mode or its folders'"
+            f"{setting}: {user} cannot access this file. Move it, or fix the permissions on the"
+            " file and its parent directories."
         )
-        exposed = shlex.quote(f"{setting}: others than root may change ")
+        exposed = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
         checks.append(
             f"if [ ! -f {path} ]; then echo {missing}; else"
             f" {_as_nobody(inventory)} test -{access} {path} || echo {closed};"
-            f" for p in $({_others(inventory, path)}); do echo {exposed}$p; done; fi"
+            f" for p in $({_unsafe_paths_script(inventory, path)}); do echo {exposed}$p.; done; fi"
         )
     if path := inventory.cluster.python:
         other = shlex.quote(
-            f'[cluster] python = "{path}": is no CPython 3.11 or later with the GIL'
+            f'[cluster] python must be CPython 3.11 or later (not free-threaded), got "{path}".'
         )
-        is_reported = f'[ ! -f {path} ] || [ -n "$({_others(inventory, path)})" ]'
+        is_reported = f'[ ! -f {path} ] || [ -n "$({_unsafe_paths_script(inventory, path)})" ]'
         checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
     return "; ".join(checks) or ":"
 

@@ -92,7 +92,7 @@ class Site:
             Stage(
                 lambda facts: disk.moved(facts, inventory, host, self._save_redis()),
                 gather_again=True,
-                step="disk" * bool(inventory.cluster.disk),
+                step="disk" if inventory.cluster.disk else "",
             ),
             Stage(self.programs, step="supervisord"),
             Stage(self.library, step="Redis functions" if self.has_redis else ""),
@@ -122,7 +122,7 @@ class Site:
         else:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
         cluster_folder = self.inventory.cluster_folder(self.host)
-        yield Step("folders")
+        yield Step("directories")
         kind = "" if self.has_firewall else LOOPBACK
         yield from operations.cluster_folder(facts, self.host.data, cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
@@ -132,11 +132,11 @@ class Site:
         ):
             yield from operations.directory(facts, path, "root", "root", 0o755)
         if self.counting:
-            yield from self._folders_of_counts(facts)
+            yield from self._word_count_folders(facts)
         if self.has_sentinel:
             yield from sentinel.folder(facts, self.inventory, self.host)
 
-    def _folders_of_counts(self, facts: Facts) -> Iterator[Action]:
+    def _word_count_folders(self, facts: Facts) -> Iterator[Action]:
         worker, redis = self.inventory.worker_user, self.inventory.redis_user
         group = self._worker_group(facts)
         for name, owner, group_of_owner, mode in (
@@ -158,7 +158,9 @@ class Site:
         environment = f"{self.environments}/{name}"
         yield from operations.link(facts, f"{self.folder}/env", environment)
         redis, group = self.inventory.redis_user, self._worker_group(facts)
-        readers = (*[DRIVER] * self.is_origin, *[REPAIR] * self.repairs, WORKERS)
+        driver = (DRIVER,) if self.is_origin else ()
+        repair = (REPAIR,) if self.repairs else ()
+        readers = (*driver, *repair, WORKERS)
         if self.counting:
             yield Step("secrets")
             yield from self._secret_files(facts, readers)
@@ -172,7 +174,7 @@ class Site:
         if self.has_redis:
             if not self._had_redis(facts):
                 yield from config  # with it `convert` finds data that an earlier Redis left
-            yield from self._converted(facts)
+            yield from self._convert_data(facts)
             for name in ("redis.conf", "users.acl"):
                 yield from operations.file(
                     facts,
@@ -255,11 +257,11 @@ class Site:
         restarted = facts.programs is None or _pending(facts) & {REDIS, RELOAD, UPDATE}
         if (changed := library.get("changed")) and not restarted:
             yield Command(
-                f"restore in the running Redis: {', '.join(changed)}",
+                f"restore Redis settings: {', '.join(changed)}",
                 f"{self._redis_admin('restore')} --redis-config {self.folder}/etc/redis.conf",
             )
         if not restarted and library.get("ping") and library["library"] == library["needed"]:
-            yield NoOp(f"Redis answers and has function library {library['library']}")
+            yield NoOp(f"Redis is running with function library {library['library']}")
             return
         if self.is_raft:
             yield Command(
@@ -276,7 +278,7 @@ class Site:
             f" || {redis_failure(self.folder)}",
         )
 
-    def _converted(self, facts: Facts) -> Iterator[Action]:
+    def _convert_data(self, facts: Facts) -> Iterator[Action]:
         """Convert Redis' data before redis.conf changes their form.
 
         It works whether Redis is running or not, and Redis finds its data at any later start.
@@ -284,10 +286,10 @@ class Site:
         append_only = "yes" if self.inventory.redis.durability == "aof" else "no"
         # Damaged data are set aside instead, and a Raft cluster has its own form.
         if facts.append_only in ("", append_only) or facts.damaged or self.is_raft:
-            yield NoOp("Redis' data need no other form")
+            yield NoOp("Redis data does not need converting")
             return
         yield Command(
-            f"convert Redis' data for durability = {self.inventory.redis.durability}",
+            f"convert Redis data for durability = {self.inventory.redis.durability}",
             f"{self._redis_admin('convert')} --redis-config {self.folder}/etc/redis.conf"
             f" --user {self.inventory.redis_user} --server {shlex.quote(facts.server)}",
         )
@@ -356,7 +358,8 @@ class Site:
             except WheelError as error:
                 raise PreconditionError(
                     f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}: {error}\n"
-                    "check the names and versions; each package needs a wheel, as hosts build none"
+                    "Check the names and versions. Each package must be available as a wheel,"
+                    " because hosts do not build from source."
                 ) from None
             bundles[program.name] = replace(made, name=_for_python(made.name, facts))
         return bundles
@@ -457,9 +460,9 @@ def check_format(facts: Facts) -> None:
     """Raise PreconditionError, before any change, if a later version provisioned the host."""
     if facts.config.get("format", FORMAT) > FORMAT:
         raise PreconditionError(
-            f"faultline {facts.config.get('version')} provisioned this host, in format"
-            f" {facts.config['format']}, and this is {version()}, which knows up to {FORMAT}: use"
-            " that version, or destroy the host with it first"
+            f"This host was provisioned by faultline {facts.config.get('version')} (format"
+            f" {facts.config['format']}), but version {version()} only supports formats up to"
+            f" {FORMAT}. Use the newer version to manage or destroy the host."
         )
 
 
@@ -469,7 +472,7 @@ def software(facts: Facts) -> Iterator[Action]:
     Raises PreconditionError, before any change, if the Redis server that is there cannot be used.
     """
     if facts.server_problems:
-        raise PreconditionError("; ".join(facts.server_problems))
+        raise PreconditionError(" ".join(facts.server_problems))
     check_redis(facts)
     yield from operations.packages(facts)
 
@@ -478,11 +481,11 @@ def check_redis(facts: Facts) -> None:
     """Raise PreconditionError, with what to do, if there is a Redis and it is too old."""
     if facts.server and facts.redis < REDIS_AT_LEAST:
         raise PreconditionError(
-            f"{facts.server} is {dotted(facts.redis)}, needed is 7.0 or later:"
+            f"{facts.server} is {dotted(facts.redis)}, but 7.0 or later is required."
             f" {system_programs.CONDA_REDIS}"
         )
 
 
 def dotted(version: tuple[int, ...]) -> str:
     """Return a version as text."""
-    return ".".join(map(str, version)) or "of unknown version"
+    return ".".join(map(str, version)) or "an unknown version"

@@ -30,7 +30,10 @@ def check_across(
     cluster = tables["cluster"]
     name = cluster.get("name", "")
     if name.endswith("-redis"):
-        problems.append(f'[cluster] name = "{name}": must not end in -redis: users are named so')
+        problems.append(
+            f'[cluster] name cannot end in "-redis", got {name!r}. That suffix is reserved for the'
+            " user that runs Redis."
+        )
     _check_workers(name, tables["workers"], problems)
     for key in ("name", "address"):
         _check_unique(hosts, key, problems)
@@ -39,16 +42,16 @@ def check_across(
         if "address" in host and "subnet" in cluster:
             _check_address(where, host["address"], cluster, problems)
         if cluster.get("connection") in LOCAL and host.get("name") == "switch":
-            problems.append(f'{where} name = "switch": reserved for the cluster\'s bridge')
+            problems.append(f'{where} The name "switch" is reserved for the cluster\'s bridge.')
         if host.get("identity_file") and not resolve(host["identity_file"], base).is_file():
-            problems.append(f"{where} identity_file = {host['identity_file']!r}: no such file")
+            problems.append(f"{where} identity_file {host['identity_file']!r} was not found.")
         socket = (
             f"{host.get('data', DEFAULT_DATA)}/{name}/{host.get('name', '')}/run/supervisor.sock"
         )
         if len(socket) > SOCKET_PATH_BYTES:
             problems.append(
-                f"{where} data: the socket path {socket} has {len(socket)} bytes: allowed are"
-                f" {SOCKET_PATH_BYTES}: choose a shorter data folder"
+                f"{where} The socket path {socket} is {len(socket)} bytes long, but the limit is"
+                f" {SOCKET_PATH_BYTES}. Choose a shorter data directory."
             )
     _check_credentials(tables["job"].get("credentials"), base, problems)
     if cluster.get("connection") == "ssh":
@@ -63,8 +66,8 @@ def check_across(
     quorum = tables["workers"].get("write_quorum") or 1
     if hosts and quorum > replicas:
         problems.append(
-            f"[workers] write_quorum = {quorum}: allowed is an integer from 1 to {replicas},"
-            " the number of replicas"
+            f"[workers] write_quorum cannot exceed the number of replicas ({replicas}),"
+            f" got {quorum}."
         )
 
 
@@ -73,9 +76,9 @@ def _check_credentials(typed: str | None, base: Path, problems: list[str]) -> No
         return
     where, path = f"[job] credentials = {typed!r}:", resolve(typed, base)
     if not path.is_file():
-        problems.append(f"{where} no such file")
+        problems.append(f"{where} The file was not found.")
     elif path.stat().st_mode & 0o077:
-        problems.append(f"{where} others may read it: chmod 600 {path}")
+        problems.append(f"{where} Other users can access this file. Run `chmod 600 {path}`.")
     else:
         try:
             read_credentials(path)
@@ -88,63 +91,58 @@ def _check_credentials(typed: str | None, base: Path, problems: list[str]) -> No
 def _check_workers(cluster: str, workers: dict[str, Any], problems: list[str]) -> None:
     user = workers.get("user", "")
     if user == "root" or user in (f"fl-{cluster}", f"fl-{cluster}-redis"):
-        reason = (
-            "workers run without privileges" if user == "root" else "the cluster makes that user"
-        )
+        reason = "workers must run unprivileged" if user == "root" else "that name is reserved"
         problems.append(
-            f'[workers] user = "{user}": {reason}: name another, or leave the key out and the'
-            " cluster makes its own"
+            f'[workers] user cannot be "{user}", because {reason}. Choose another user, or remove'
+            " the setting to have one created for you."
         )
     minimum, maximum = workers.get("per_host"), workers.get("max_per_host")
     if minimum and maximum and maximum < minimum:
         problems.append(
-            f"[workers] max_per_host = {maximum}: allowed is an integer from {minimum}, which is"
-            " per_host, to 256"
+            f"[workers] max_per_host must be between per_host ({minimum}) and 256, got {maximum}."
         )
 
 
 def _check_raft(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: list[str]) -> None:
     """Check the requirements of a Raft cluster."""
-    where = '[redis] replication = "raft":'
     if hosts and len(hosts) % 2 == 0:
         problems.append(
-            f"{where} there are {len(hosts)} hosts: allowed is an odd number, as more than half of"
-            f" them must answer: {len(hosts)} survive no more failures than {len(hosts) - 1}"
+            f'[redis] replication = "raft" requires an odd number of hosts, got {len(hosts)}.'
+            f" Raft needs a majority, so {len(hosts)} hosts tolerate no more failures than"
+            f" {len(hosts) - 1}."
         )
-    for key, file in (("raft_server", "Redis server 7.2"), ("raft_module", "RedisRaft's module")):
+    for key, file in (("raft_server", "Redis 7.2 server"), ("raft_module", "RedisRaft module")):
         if redis.get(key) == "":
             problems.append(
-                f'[redis] {key}: missing: with replication = "raft" it is the path on the hosts'
-                f" of a {file}, which no Debian package has (docs/replication.md)"
+                f'[redis] {key} is required with replication = "raft". Set it to the path of the'
+                f" {file} on the hosts. Debian does not package it (see docs/replication.md)."
             )
     if redis.get("durability") is not None:
         problems.append(
-            f'[redis] durability = "{redis["durability"]}": has no meaning with replication ='
-            ' "raft": every write is in the log of most nodes, and on their disks, before it is'
-            " acknowledged: leave the key out"
+            f'[redis] durability = "{redis["durability"]}" cannot be used with replication ='
+            ' "raft", which always saves a write to disk on a majority of nodes before'
+            " acknowledging it. Remove the setting."
         )
 
 
 def _check_wait(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: list[str]) -> None:
     """Check the requirements of a primary with replicas and Sentinels."""
-    where = '[redis] replication = "wait":'
     if len(hosts) < WAIT_HOSTS or len(hosts) % 2 == 0:
         problems.append(
-            f"{where} there are {len(hosts)} hosts: allowed is an odd number from {WAIT_HOSTS} on,"
-            " as a majority of the Sentinels chooses the primary, and an even number survives no"
-            " more failures than one less"
+            f'[redis] replication = "wait" requires an odd number of hosts (at least {WAIT_HOSTS}),'
+            f" got {len(hosts)}. A majority of the Sentinels elects the primary, so an even number"
+            " adds no fault tolerance."
         )
     durability = redis.get("durability")
     if durability not in (None, "aof"):
         problems.append(
-            f'[redis] durability = "{durability}": allowed is "aof" with replication = "wait": a'
-            " primary that restarts without all its data would also delete its replicas' data;"
-            " leave the key out"
+            f'[redis] durability must be "aof" with replication = "wait", got {durability!r}.'
+            " Otherwise, a primary that loses data in a restart would erase it from its replicas"
+            " too. Remove the setting."
         )
     if redis.get("port") == redis.get("sentinel_port"):
         problems.append(
-            f"[redis] sentinel_port = {redis.get('sentinel_port')}: is that of Redis, `port`:"
-            " choose another"
+            f"[redis] sentinel_port and port must differ, but both are {redis.get('port')}."
         )
 
 
@@ -155,8 +153,8 @@ def _check_unique(hosts: list[dict[str, Any]], key: str, problems: list[str]) ->
             continue
         if host[key] in seen:
             problems.append(
-                f"[[hosts]] {number}: {key} = {host[key]!r}: already used by host"
-                f" {seen[host[key]]}: each host needs its own"
+                f"[[hosts]] {number}: The {key} {host[key]!r} is already used by host"
+                f" {seen[host[key]]}. Each host needs a unique {key}."
             )
         seen.setdefault(host[key], number)
 
@@ -168,9 +166,9 @@ def _check_address(where: str, address: str, cluster: dict[str, Any], problems: 
     if cluster.get("connection") in LOCAL:
         reserved[switch_address(subnet)] = "switch"
     if ip not in subnet:
-        problems.append(f'{where} address = "{address}": outside [cluster] subnet {subnet}')
+        problems.append(f"{where} The address {address} is outside the cluster's subnet, {subnet}.")
     elif ip in reserved:
-        problems.append(f'{where} address = "{address}": is the {reserved[ip]} address of {subnet}')
+        problems.append(f"{where} {address} is reserved as the {reserved[ip]} address of {subnet}.")
 
 
 def _check_ssh(
@@ -179,8 +177,8 @@ def _check_ssh(
     known_hosts = cluster.get("known_hosts")
     if known_hosts and not resolve(known_hosts, base).is_file():
         problems.append(
-            f"[cluster] known_hosts = {known_hosts!r}: no such file: collect and check the hosts'"
-            " keys first (ssh-keyscan ADDRESS >> FILE)"
+            f"[cluster] known_hosts file {known_hosts!r} was not found. Collect the host keys with"
+            " `ssh-keyscan ADDRESS >> FILE`, and verify their fingerprints."
         )
     seen: dict[tuple[Any, ...], Any] = {}
     for host in hosts:
@@ -190,8 +188,8 @@ def _check_ssh(
         key = (target, host.get("port"), host.get("proxy_command"))
         if key in seen:
             problems.append(
-                f"[[hosts]] {host.get('name', '?')}: is reached exactly like {seen[key]}:"
-                " two hosts of a cluster cannot be one machine"
+                f"[[hosts]] {host.get('name', '?')} has the same SSH address and port as"
+                f" {seen[key]}. Each host must be a separate machine."
             )
         seen.setdefault(key, host.get("name", "?"))
 

@@ -50,9 +50,9 @@ def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
         if name in VALUES or name in hosts:
             continue
         if name[-1].isdigit() and name.rstrip("0123456789") in stems:
-            yield f"{{{name}}}: no such host: there are {', '.join(hosts)}"
+            yield f"Unknown host {{{name}}}. Choose from {', '.join(hosts)}."
         elif "-" not in name and (close := get_close_matches(name, VALUES, n=1, cutoff=0.7)):
-            yield f"{{{name}}}: did you mean {{{close[0]}}}?"
+            yield f"Unknown placeholder {{{name}}}. Did you mean {{{close[0]}}}?"
 
 
 def fill(

@@ -26,7 +26,7 @@ def read_credentials(path: str | Path) -> str:
             continue
         where = f"{path}, line {number}"
         if not (pair := _LINE.fullmatch(text)):
-            raise UsageError(f"{where}: is not NAME=VALUE")
+            raise UsageError(f"{where}: Expected NAME=VALUE.")
         name, value = pair.groups()
         if quoted := _QUOTED.fullmatch(value):
             value = quoted[2]
@@ -34,8 +34,8 @@ def read_credentials(path: str | Path) -> str:
             value = plain[1].strip()
         else:
             raise UsageError(
-                f"{where}: {name}: text follows the closing quote, or there is none: put quotes of"
-                " the other kind around the whole value"
+                f"{where}: The value of {name} has an unclosed quote, or text after the closing"
+                " quote. If the value contains quotes, wrap it in the other kind of quote."
             )
         pairs.append(f"{name}={value}\n")
     return "".join(pairs)

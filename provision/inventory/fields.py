@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from provision.inventory import units
+from provision.reporting.formats import format_list
 
 REQUIRED = object()
 
@@ -27,16 +28,16 @@ class Field:
     default: Any = REQUIRED
 
 
-def _refuse_unless(condition: bool) -> None:
+def _require(condition: bool) -> None:
     if not condition:
         raise ValueError
 
 
-def _unchanged(allowed: str, test: Callable[[Any], bool], default: Any) -> Field:
+def _validated(allowed: str, test: Callable[[Any], bool], default: Any) -> Field:
     """Return a field that accepts the values that pass a test, and keeps them as they are."""
 
     def accept(value: Any) -> Any:
-        _refuse_unless(test(value))
+        _require(test(value))
         return value
 
     return Field(allowed, accept, default)
@@ -44,15 +45,17 @@ def _unchanged(allowed: str, test: Callable[[Any], bool], default: Any) -> Field
 
 def text(pattern: str, allowed: str, default: Any = REQUIRED) -> Field:
     match = re.compile(pattern).fullmatch
-    return _unchanged(allowed, lambda value: isinstance(value, str) and bool(match(value)), default)
+    return _validated(allowed, lambda value: isinstance(value, str) and bool(match(value)), default)
 
 
 def number(low: int, high: int, default: Any = REQUIRED) -> Field:
     """Return a field for an integer; "auto" too if that is the default."""
     words = ["auto"] if default == "auto" else []
-    allowed = f"an integer from {low} to {high}" + ', or "auto"' * len(words)
+    allowed = f"an integer between {low} and {high}"
+    if words:
+        allowed = f'"auto" or {allowed}'
     # bool is a subclass of int, but `port = true` is a mistake and not port 1.
-    return _unchanged(
+    return _validated(
         allowed,
         lambda value: value in words or (type(value) is int and low <= value <= high),
         default,
@@ -60,20 +63,20 @@ def number(low: int, high: int, default: Any = REQUIRED) -> Field:
 
 
 def boolean(default: Any = REQUIRED) -> Field:
-    return _unchanged("true or false", lambda value: isinstance(value, bool), default)
+    return _validated("true or false", lambda value: isinstance(value, bool), default)
 
 
 def choice(*options: str, default: Any = REQUIRED) -> Field:
-    allowed = " or ".join(f'"{option}"' for option in options)
-    return _unchanged(allowed, lambda value: value in options, default)
+    allowed = format_list((f'"{option}"' for option in options), "or")
+    return _validated(allowed, lambda value: value in options, default)
 
 
 def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Field:
     """Return a field for a list of texts, which is kept as a tuple."""
 
     def accept(value: Any) -> tuple[str, ...]:
-        _refuse_unless(isinstance(value, list) and all(isinstance(item, str) for item in value))
-        _refuse_unless(all(re.fullmatch(pattern, item) for item in value))
+        _require(isinstance(value, list) and all(isinstance(item, str) for item in value))
+        _require(all(re.fullmatch(pattern, item) for item in value))
         return tuple(value)
 
     return Field(allowed, accept, default)
@@ -87,25 +90,25 @@ def or_table(field: Field) -> Field:
             return {name: field.accept(one) for name, one in value.items()}
         return field.accept(value)
 
-    return Field(f"{field.allowed}, or a table with one for each host", accept, field.default)
+    return Field(f"{field.allowed} (or a table with one per host)", accept, field.default)
 
 
 def variables() -> Field:
     """Return a field for environment variables, which are kept as pairs of name and value."""
 
     def accept(value: Any) -> tuple[tuple[str, str], ...]:
-        _refuse_unless(isinstance(value, dict))
+        _require(isinstance(value, dict))
         for name, text in value.items():
-            _refuse_unless(bool(re.fullmatch(r"[A-Za-z_]\w*", name)) and isinstance(text, str))
+            _require(bool(re.fullmatch(r"[A-Za-z_]\w*", name)) and isinstance(text, str))
         return tuple(value.items())
 
-    names = "names have letters, digits and _, and do not start with a digit"
-    return Field(f'a table of texts, such as {{ LOG = "debug" }}; {names}', accept, ())
+    names = "names may contain letters, digits and underscores, but cannot start with a digit"
+    return Field(f'a table of strings such as {{ LOG = "debug" }} ({names})', accept, ())
 
 
 def address() -> Field:
     def accept(value: Any) -> str:
-        _refuse_unless(isinstance(value, str))
+        _require(isinstance(value, str))
         return str(ipaddress.IPv4Address(value))
 
     return Field('an IPv4 address such as "198.18.0.1"', accept)
@@ -113,13 +116,13 @@ def address() -> Field:
 
 def network(default: str) -> Field:
     def accept(value: Any) -> ipaddress.IPv4Network:
-        _refuse_unless(isinstance(value, str))
+        _require(isinstance(value, str))
         subnet = ipaddress.IPv4Network(value)
-        _refuse_unless(subnet.prefixlen <= 29)
+        _require(subnet.prefixlen <= 29)
         return subnet
 
     return Field(
-        'an IPv4 network of at least 8 addresses, host bits zero, such as "198.18.0.0/24"',
+        'an IPv4 network with at least 8 addresses and no host bits set, such as "198.18.0.0/24"',
         accept,
         ipaddress.IPv4Network(default),
     )
@@ -131,7 +134,10 @@ def absolute_path(default: Any = REQUIRED) -> Field:
     Spaces and quotes are refused, as the path is written into other programs' files.
     """
     part = r"/(?!\.\.(/|$))[A-Za-z0-9._-]+"
-    allowed = "an absolute path of A-Z, a-z, 0-9, . _ and -, without .., // or a / at its end"
+    allowed = (
+        "an absolute path that uses only ASCII letters, digits, dots, underscores and hyphens"
+        " (no '..', '//' or trailing slash)"
+    )
     return text(rf"({part})+", allowed, default)
 
 
@@ -143,7 +149,7 @@ def size(default: int | str, minimum: int = 1) -> Field:
         quantity = quantity.or_word("auto", "auto")
 
     def accept(value: Any) -> int | str:
-        _refuse_unless(type(value) in (int, str))
+        _require(type(value) in (int, str))
         return quantity.parse(str(value))
 
     return Field(quantity.allowed, accept, default)
@@ -158,23 +164,23 @@ def read_table(
     do not report the same mistake again.
     """
     if not isinstance(table, dict):
-        problems.append(f"{where}: is {table!r}: allowed is a table of keys")
+        problems.append(f"{where.removesuffix(':')} must be a table, got {table!r}.")
         return {}
     for key in table:
         if key not in fields:
-            problems.append(f"{where} {key}: unknown key: {nearest(key, fields)}")
+            problems.append(f"{where} {key} is not a valid key. {nearest(key, fields)}")
     values: dict[str, Any] = {}
     for key, field in fields.items():
         if key not in table:
             if field.default is REQUIRED:
-                problems.append(f"{where} {key}: missing: allowed is {field.allowed}")
+                problems.append(f"{where} {key} is missing. It must be {field.allowed}.")
             else:
                 values[key] = field.default
             continue
         try:
             values[key] = field.accept(table[key])
         except ValueError:
-            problems.append(f"{where} {key} = {table[key]!r}: allowed is {field.allowed}")
+            problems.append(f"{where} {key} must be {field.allowed}, got {table[key]!r}.")
     return values
 
 
@@ -182,5 +188,5 @@ def nearest(word: str, options: Iterable[str]) -> str:
     """Return a hint for a word that is not one of `options`."""
     names = sorted(options)
     close = difflib.get_close_matches(word, names, n=1)
-    hint = f'did you mean "{close[0]}"? ' if close else ""
-    return f"{hint}allowed are {', '.join(names)}"
+    choices = f"Choose from {', '.join(names)}." if names else "There are none to choose from."
+    return f'Did you mean "{close[0]}"? {choices}' if close else choices

@@ -187,7 +187,7 @@ class Inventory:
             if host.name == name:
                 return host
         names = [host.name for host in self.hosts]
-        raise KeyError(f'no host "{name}" in {self.path}: {nearest(name, names)}')
+        raise KeyError(f'There is no host "{name}" in {self.path}. {nearest(name, names)}')
 
     def credentials(self) -> bytes:
         """Return the lines NAME=VALUE of `[job] credentials`, which hosts get; b"" without one."""
@@ -229,10 +229,10 @@ def load(path: str | Path) -> Inventory:
         document = parse_toml(read_text(path), str(path))
     except FileNotFoundError:
         raise InventoryError(
-            [f"{path}: no such file: name another by --inventory or FAULTLINE_INVENTORY"]
+            [f"{path} does not exist. Choose an inventory with --inventory or FAULTLINE_INVENTORY."]
         ) from None
     except OSError as error:
-        raise InventoryError([f"{path}: cannot be read: {error.strerror}"]) from None
+        raise InventoryError([f"Cannot read {path}: {error.strerror}"]) from None
     except UsageError as error:
         raise InventoryError([str(error)]) from None
     problems: list[str] = []
@@ -241,7 +241,9 @@ def load(path: str | Path) -> Inventory:
     counting = tables["cluster"].get("counting", True)
     programs = read_programs(document.get("programs", []), hosts, problems, counting=counting)
     if not (counting or document.get("programs")):
-        problems.append("[cluster] counting = false: nothing would run: add [[programs]]")
+        problems.append(
+            "[cluster] counting = false leaves nothing to run. Add a [[programs]] table."
+        )
     check_across(tables, hosts, path.parent, problems)
     if problems:
         raise InventoryError([f"{path}: {problem}" for problem in problems])
@@ -251,7 +253,7 @@ def load(path: str | Path) -> Inventory:
 def _read_tables(document: dict[str, Any], problems: list[str]) -> dict[str, dict[str, Any]]:
     names = [*TABLES, "hosts", "programs"]
     problems.extend(
-        f"[{key}]: unknown table: {nearest(key, names)}" for key in document if key not in names
+        f"Unknown table [{key}]. {nearest(key, names)}" for key in document if key not in names
     )
     return {
         name: read_table(f"[{name}]", document.get(name, {}), table, problems)
@@ -263,7 +265,9 @@ def _read_hosts(
     document: dict[str, Any], cluster: dict[str, Any], problems: list[str]
 ) -> list[dict[str, Any]]:
     connection, hosts = cluster.get("connection"), document.get("hosts")
-    if (wanted := cluster.pop("hosts", None)) and (reason := _no_number(wanted, cluster, hosts)):
+    if (wanted := cluster.pop("hosts", None)) and (
+        reason := _host_count_error(wanted, cluster, hosts)
+    ):
         problems.append(f"[cluster] hosts = {wanted}: {reason}")
         if hosts is None:
             return []
@@ -272,7 +276,7 @@ def _read_hosts(
         subnet = cluster["subnet"]
         hosts = [{"name": f"h{number}", "address": str(subnet[number])} for number in numbers]
     if not isinstance(hosts, list) or not hosts:
-        problems.append("[[hosts]]: missing: allowed is one [[hosts]] table or more")
+        problems.append("No hosts are defined. Add at least one [[hosts]] table.")
         return []
     values = []
     for number, table in enumerate(hosts, start=1):
@@ -280,22 +284,22 @@ def _read_hosts(
         where = f"[[hosts]] {label}:"
         if connection in LOCAL and isinstance(table, dict):
             for key in sorted(SSH_ONLY.keys() & table.keys()):
-                problems.append(f'{where} {key}: allowed only with connection = "ssh"')
+                problems.append(f'{where} {key} can only be used with connection = "ssh".')
             table = {key: value for key, value in table.items() if key not in SSH_ONLY}  # noqa: PLW2901
         fields = NETNS_HOST if connection in LOCAL else SSH_HOST
         values.append(read_table(where, table, fields, problems))
     return values
 
 
-def _no_number(wanted: int, cluster: dict[str, Any], listed: object) -> str:
+def _host_count_error(wanted: int, cluster: dict[str, Any], listed: object) -> str:
     """Return why a cluster cannot have a number of hosts in place of [[hosts]], or ""."""
     if cluster.get("connection") == "ssh":
-        return 'with connection = "ssh" each machine needs its [[hosts]] table: leave the key out'
+        return "Each SSH host needs its own [[hosts]] table. Remove this setting."
     if listed is not None:
-        return "there are also [[hosts]] tables: keep either the number or the tables"
+        return "A host count cannot be combined with [[hosts]] tables. Remove one or the other."
     # The network, its broadcast and the switch have an address each.
     if (subnet := cluster.get("subnet")) and wanted > (room := subnet.num_addresses - 3):
-        return f"subnet {subnet} has addresses for {room}: choose a larger subnet"
+        return f"The subnet {subnet} only has room for {room} hosts. Choose a larger subnet."
     return ""
 
 

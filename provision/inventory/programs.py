@@ -30,8 +30,8 @@ PACKAGE = (
 TABLE = {
     "name": fields.text(NAME, NAME_ALLOWED),
     **{key: fields.or_table(field) for key, field in BY_HOST.items()},
-    "hosts": fields.texts("a list of hosts' names", default=()),  # without one: all
-    "files": fields.texts("a list of files and folders beside the inventory", default=()),
+    "hosts": fields.texts("a list of host names", default=()),  # default: all hosts
+    "files": fields.texts("a list of paths relative to the inventory file", default=()),
     "environment": fields.variables(),
     "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), PACKAGE),
 }
@@ -85,7 +85,9 @@ def read_programs(
 ) -> tuple[UserProgram, ...]:
     """Return the programs of an inventory; add mistakes to `problems`."""
     if not isinstance(tables, list):
-        problems.append("[programs]: is one table: write [[programs]] before each program")
+        problems.append(
+            "[programs] must be an array of tables. Start each program with [[programs]]."
+        )
         return ()
     host_names = [host["name"] for host in hosts if "name" in host]
     programs: dict[str, UserProgram] = {}
@@ -97,45 +99,47 @@ def read_programs(
             continue
         name, found = values["name"], []
         if RESERVED.fullmatch(name) or (counting and name in SERVERS):
-            advice = ", or write counting = false in [cluster]" * (name in SERVERS)
-            found.append(f'name = "{name}": is a process of faultline: choose another{advice}')
+            advice = ", or set counting = false under [cluster]" if name in SERVERS else ""
+            found.append(f'The name "{name}" is reserved by faultline. Choose another{advice}.')
         if name in programs:
-            found.append(f'name = "{name}": another program has it')
+            found.append(f'The name "{name}" is already used by another program.')
         if host_names:  # or their mistake was reported
             roles = _roles(values, host_names, found)
             others = {key: values[key] for key in ("files", "environment", "pip")}
             programs[name] = UserProgram(name, roles, **others)
-            found += _mistakes(programs[name], host_names)
+            found += _command_errors(programs[name], host_names)
         problems.extend(f"{where} {problem}" for problem in dict.fromkeys(found))
     return tuple(programs.values())
 
 
 def _roles(values: dict[str, Any], hosts: list[str], problems: list[str]) -> tuple[Role, ...]:
     for host in sorted(set(values["hosts"]) - set(hosts)):
-        problems.append(f'hosts: no host "{host}": {fields.nearest(host, hosts)}')
+        problems.append(f'Unknown host "{host}" in the hosts list. {fields.nearest(host, hosts)}')
     own = [host for host in hosts if host in (values["hosts"] or hosts)]
     texts = {}
     for key in BY_HOST:
         table = values[key] if isinstance(values[key], dict) else {OTHERS: values[key]}
         for host in sorted(table.keys() - {*own, OTHERS}):
             hint = fields.nearest(host, [*own, OTHERS])
-            problems.append(f'{key}.{host}: the program has no host "{host}": {hint}')
+            problems.append(
+                f'{key}.{host} is set, but the program does not run on "{host}". {hint}'
+            )
         texts[key] = {host: table.get(host, table.get(OTHERS, "")) for host in own}
     if without := [host for host in own if not texts["command"][host]]:
         problems.append(
-            f"command: missing for {', '.join(without)}: add command.{OTHERS}, or name the"
-            " program's hosts by hosts = [...]"
+            f"No command is set for {', '.join(without)}. Add command.{OTHERS}, or use"
+            " hosts = [...] to limit where the program runs."
         )
     return tuple(Role(host, **{key: texts[key][host] for key in BY_HOST}) for host in own)
 
 
-def _mistakes(program: UserProgram, hosts: list[str]) -> Iterator[str]:
+def _command_errors(program: UserProgram, hosts: list[str]) -> Iterator[str]:
     for key, line in program.lines:
         try:
             if not command_lines.split(line):
-                yield f"{key}: has no word"
-        except ValueError:  # shlex names no quote
-            yield f"{key}: a quote is open"
+                yield f"{key} is empty."
+        except ValueError:  # shlex does not report which quote
+            yield f"{key} has an unclosed quote."
         yield from (f"{key}: {hint}" for hint in command_lines.misspelt(line, hosts))
 
 
@@ -148,6 +152,7 @@ def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
         for key, line in program.lines:
             if word := command_lines.shell_word(line, dict(program.environment)):
                 yield (
-                    f"[[programs]] {program.name}: {key}: no shell reads this line, so {word} would"
-                    " be a plain word: write sh -c '...' around the line, or quotes around the word"
+                    f"[[programs]] {program.name}: {key} is not run by a shell, so {word} would be"
+                    " passed literally. Wrap the line in `sh -c '...'`, or quote the argument if"
+                    " that is what you want."
                 )

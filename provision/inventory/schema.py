@@ -8,7 +8,7 @@ DEFAULT_DATA = "/var/lib/faultline"
 #: The values of `connection` whose hosts are on this machine.
 LOCAL = ("auto", "netns", "loopback")
 NAME = r"[a-z][a-z0-9-]{0,11}"
-NAME_ALLOWED = "1 to 12 of a-z, 0-9 and -, starting with a letter"
+NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
 
 TABLES: dict[str, dict[str, fields.Field]] = {
     "cluster": {
@@ -59,14 +59,15 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "write_quorum": fields.number(1, 64, default=None),
         "user": fields.text(
             r"([a-z_][a-z0-9_-]{0,31})?",
-            "the name of a system user: 1 to 32 of a-z, 0-9, _ and -, starting with a letter or _",
+            "a user name (1 to 32 lowercase letters, digits, underscores or hyphens, starting with"
+            " a letter or underscore)",
             default="",
         ),
     },
     "job": {
-        "input": fields.text(r".*", 'one glob in one line, such as "books/*.txt"', default=""),
+        "input": fields.text(r".*", 'a single glob such as "books/*.txt"', default=""),
         "tokenizer": fields.text(
-            r"[a-z][a-z0-9_-]*", '"whitespace" or "letters" or "tweets-csv"', "whitespace"
+            r"[a-z][a-z0-9_-]*", '"whitespace", "letters" or "tweets-csv"', "whitespace"
         ),
         "encoding_errors": fields.choice("strict", "replace", default="strict"),
         "split_size": fields.size("auto"),
@@ -83,19 +84,24 @@ TABLES: dict[str, dict[str, fields.Field]] = {
 HOST = {"name": fields.text(NAME, NAME_ALLOWED), "address": fields.address()}
 # A namespace's name is fl-<cluster>-<host>. It can be parsed only if the host has no hyphen.
 NETNS_HOST = HOST | {
-    "name": fields.text(r"[a-z][a-z0-9]{0,11}", "1 to 12 of a-z and 0-9, starting with a letter")
+    "name": fields.text(
+        r"[a-z][a-z0-9]{0,11}", "1 to 12 lowercase letters or digits, starting with a letter"
+    )
 }
 SSH_ONLY = {
     "user": fields.text(
         r"[A-Za-z_][A-Za-z0-9_.-]{0,31}",
-        "a login name: 1 to 32 of A-Z, a-z, 0-9, _ . and -, starting with a letter or _",
+        "a login name (1 to 32 letters, digits, underscores, dots or hyphens, starting with a"
+        " letter or underscore)",
         default="",
     ),
     "port": fields.number(1, 65535, default=0),
     "identity_file": fields.text(r".+", "a path", default=""),
     "proxy_command": fields.text(r".+", "a command line without line breaks", default=""),
     "ssh_address": fields.text(
-        r"[A-Za-z0-9.:_-]+", "an address or host name of A-Z, a-z, 0-9, . : _ and -", default=""
+        r"[A-Za-z0-9.:_-]+",
+        "an IP address or host name (letters, digits, dots, colons, underscores and hyphens)",
+        default="",
     ),
     "data": fields.absolute_path(default=DEFAULT_DATA),
 }

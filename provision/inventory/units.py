@@ -55,7 +55,7 @@ class Quantity(Generic[T_co]):
     def or_word(self, word: str, value: W) -> Quantity[T_co | W]:
         """Return a quantity that also accepts a word, which stands for `value`."""
         return Quantity(
-            lambda text: value if text == word else self.parse(text), f"{word}, or {self.allowed}"
+            lambda text: value if text == word else self.parse(text), f"{word!r} or {self.allowed}"
         )
 
 
@@ -75,9 +75,9 @@ def one_of(*words: str) -> Quantity[str]:
 
 def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
     """Accept a whole number; both ends of the range are allowed."""
-    limits = f", {minimum} or more" if maximum is None else f" from {minimum} to {maximum}"
+    limits = f"of at least {minimum}" if maximum is None else f"between {minimum} and {maximum}"
     return Quantity(
-        lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), f"a whole number{limits}"
+        lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), f"an integer {limits}"
     )
 
 
@@ -85,7 +85,7 @@ def number(minimum: float, maximum: float) -> Quantity[float]:
     """Accept a number that may have a fraction."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1}, minimum, maximum),
-        f"a number from {minimum:.15g} to {maximum:.15g}",
+        f"a number between {minimum:.15g} and {maximum:.15g}",
     )
 
 
@@ -93,17 +93,17 @@ def size(minimum: int = 1) -> Quantity[int]:
     """Accept a size, in bytes."""
     return Quantity(
         lambda text: int(_number(text, WHOLE, SIZES, minimum, LARGEST)),
-        f"a size from {_describe_size(minimum)} to {_describe_size(LARGEST)}: a whole number of"
-        " bytes, or of kB, MB (10^6 bytes), GB, KiB, MiB (2^20) or GiB",
+        f"a size between {_describe_size(minimum)} and {_describe_size(LARGEST)} (a whole number"
+        " of bytes, kB, MB, GB, KiB, MiB or GiB)",
     )
 
 
 def duration(minimum: float, maximum: float = LONGEST) -> Quantity[float]:
     """Accept a duration, in seconds."""
-    limits = f"from {describe_duration(minimum)} to {describe_duration(maximum)}"
+    limits = f"between {describe_duration(minimum)} and {describe_duration(maximum)}"
     return Quantity(
         lambda text: _number(text, NUMBER, DURATIONS, minimum, maximum),
-        f"a duration {limits}: in seconds, or with the unit ms, s, m, h or d",
+        f"a duration {limits} (in seconds, or with a unit: ms, s, m, h or d)",
     )
 
 
@@ -111,7 +111,7 @@ def percent(minimum: float, maximum: float) -> Quantity[float]:
     """Accept a percentage: 50 or 50%."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1, "%": 1}, minimum, maximum),
-        f"a percentage from {minimum:g} to {maximum:g}",
+        f"a percentage between {minimum:g} and {maximum:g}",
     )
 
 
@@ -119,7 +119,7 @@ def share() -> Quantity[float]:
     """Accept a part of one: 0.25 or 25%."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1, "%": 0.01}, 0, 1),
-        "a number from 0 to 1, or a percentage from 0% to 100%",
+        "a number between 0 and 1 or a percentage between 0% and 100%",
     )
 
 

@@ -32,14 +32,14 @@ def read_text(path: str | Path) -> str:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
         wrong = error.start
-        reason = f"byte 0x{content[wrong]:02x} is not {encoding.removesuffix('-sig').upper()}"
+        reason = f"Byte 0x{content[wrong]:02x} is not valid {encoding.removesuffix('-sig').upper()}"
     else:
         if "\0" not in text:
             return text.replace("\r\n", "\n").replace("\r", "\n")
         wrong = content.index(0)
-        reason = "has a NUL byte, as UTF-16 without a byte order mark has"
+        reason = "Found a NUL byte, which suggests UTF-16 without a byte order mark"
     line = content.count(b"\n", 0, wrong) + 1
-    raise UsageError(f"{path}, line {line}: {reason}: save the file again, as UTF-8")
+    raise UsageError(f"{path}, line {line}: {reason}. Save the file as UTF-8.")
 
 
 def parse_toml(text: str, name: str) -> dict[str, Any]:
@@ -47,7 +47,7 @@ def parse_toml(text: str, name: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        message = f"{name}: not valid TOML: {error}"
+        message = f"{name} is not valid TOML. {error}"
         if place := re.search(r"at line (\d+)", str(error)):
             lines = text.split("\n")
             message += f": {lines[int(place[1]) - 1]!r}"

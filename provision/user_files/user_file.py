@@ -20,7 +20,9 @@ def require_regular(path: Path) -> None:
     """Raise UsageError if the path leads to something that is no regular file."""
     try:
         if not stat.S_ISREG(path.stat().st_mode):
-            raise UsageError(f"{path} is a device, pipe, socket or folder: name a regular file")
+            raise UsageError(
+                f"{path} is a directory, device, pipe or socket. Specify a regular file."
+            )
     except FileNotFoundError:
         return
     except OSError as error:  # such as links in a circle

@@ -127,7 +127,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         Fact(
             "library",
             f"{python} -m {server_commands.admin(inventory)} check --config {etc}/wc.json"
-            + f" --redis-config {etc}/redis.conf" * (not server_commands.is_raft(inventory)),
+            + ("" if server_commands.is_raft(inventory) else f" --redis-config {etc}/redis.conf"),
             facts.library,
         ),
     ]
@@ -184,9 +184,9 @@ def redis_failure(folder: str) -> str:
     """
     return (
         f"{{ tail -n 5 {folder}/log/redis.log >&2; {is_damaged(folder)} &&"
-        " echo 'what it saved is damaged: run fab provision again, which sets that aside' >&2;"
-        f" {is_foreign(folder)} && echo 'another server saved its data, which this one cannot read:"
-        " name that one in the inventory, [redis] server, or destroy the cluster' >&2; exit 1; }"
+        " echo 'The saved Redis data is damaged. Run `fab provision` again to move it aside.' >&2;"
+        f" {is_foreign(folder)} && echo 'This Redis cannot read data saved by a different server"
+        " version. Set [redis] server to that version, or destroy the cluster.' >&2; exit 1; }"
     )
 
 

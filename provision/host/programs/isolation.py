@@ -15,7 +15,7 @@ from provision.inventory.model import Host, Inventory
 def for_programs(inventory: Inventory, host: Host) -> list[str]:
     """Return the words before one of the user's own programs, for root on its host."""
     python = f"{inventory.folder(host)}/env/bin/python"
-    memory = [] if _names(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
+    memory = [] if _mentions(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
     settings = [*_settings(inventory, host), *memory, "user"]
     return [python, "-I", "-m", isolation.__name__, *settings, "--"]
 
@@ -34,11 +34,11 @@ def _settings(inventory: Inventory, host: Host) -> list[str]:
     settings = []
     if abilities(inventory).has_namespace:
         settings += [f"name={host.name}", *(f"host={h.name}:{h.address}" for h in inventory.hosts)]
-    if inventory.programs_of(host) and not _names(inventory, host, "/run/postgresql"):
+    if inventory.programs_of(host) and not _mentions(inventory, host, "/run/postgresql"):
         settings.append(f"sockets={inventory.folder(host)}/run/postgresql")
     return settings
 
 
-def _names(inventory: Inventory, host: Host, folder: str) -> bool:
+def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
     """Return True if the inventory names a folder for this host: then it must stay in sight."""
     return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))

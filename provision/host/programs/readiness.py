@@ -82,8 +82,8 @@ def wait(
             found = answers[host.name].get(program.name)
             ends = len(watch.ends[host.name, program.name])
             if found and not found["is_final"] and (ends or seconds >= READY_SECONDS):
-                why = "ends at each start" if ends > 1 and found["ended_at"] else found["reason"]
-                words = _last_words(cluster.connector(host), inventory, host, program)
+                why = "keeps exiting" if ends > 1 and found["ended_at"] else found["reason"]
+                words = _log_tail(cluster.connector(host), inventory, host, program)
                 reasons[host.name][program.name] = f"{why}:{words}"
 
     cluster.each(explain, waiting)
@@ -120,26 +120,24 @@ class Watch:
             key
             for key in just_ended
             if len(self.ends[key]) >= ENDS
-            and now - self._progress >= self._patience(key[1], starting)
+            and now - self._progress >= self._grace_period(key[1], starting)
         }
 
-    def _patience(self, name: str, starting: set[str]) -> float:
+    def _grace_period(self, name: str, starting: set[str]) -> float:
         if not starting:
             return ALONE_SECONDS
         first = min(self._order.get(other, -1) for other in starting)
         return FIRST_SECONDS if first > self._order[name] else math.inf
 
 
-def _last_words(
-    connector: Connector, inventory: Inventory, host: Host, program: UserProgram
-) -> str:
+def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
     """Return the end of a program's log, without the repetitions of earlier starts."""
     path = f"{inventory.folder(host)}/log/{program.name}.log"
     printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
     lines += _advice(printed, program, inventory.path.parent)
     if len(lines) < 2:
-        return f" {lines[0] if lines else 'it has printed nothing'}"
+        return f" {lines[0] if lines else '(no output)'}"
     return "".join(f"\n    {line}" for line in lines)
 
 
@@ -148,13 +146,13 @@ def _advice(printed: str, program: UserProgram, folder: Path) -> list[str]:
     if missed := re.findall(r"No module named '?(\w+)", printed):
         for name in (f"{missed[-1]}.py", missed[-1]):
             if (folder / name).exists():
-                return [f'hosts get only files that are named: add "{name}" to files = [...]']
-        python = "is the one of `pip`" if program.pip else "is the system's"
+                return [f'Only listed files are copied to hosts. Add "{name}" to files = [...].']
+        python = "the packages listed in `pip`" if program.pip else "the system's packages"
         pip = json.dumps([*program.pip, missed[-1]])
         return [
-            f"python3 {python}, without the packages of your virtual environment:",
-            f"in [[programs]] write pip = {pip}, with the name of that module's package",
+            f"On hosts, python3 uses {python}, not your virtual environment.",
+            f"Set pip = {pip} under [[programs]] (the package name may differ).",
         ]
     if re.search("No such file|can't cd|cannot open", printed):
-        return ["hosts get only files that are named: add others, and folders, by files = [...]"]
+        return ["Only listed files are copied to hosts. Add any missing paths to files = [...]."]
     return []

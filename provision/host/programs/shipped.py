@@ -36,10 +36,10 @@ def archive(
             where = f"[[programs]] {program}: {top}"
             if name.split("/")[0] in ("", ".."):
                 raise PreconditionError(
-                    f"{where}: is outside the inventory's folder: copy it there"
+                    f"{where} is outside the inventory's directory. Copy it into that directory."
                 )
             if not top.exists():
-                raise PreconditionError(f"{where}: no such file")
+                raise PreconditionError(f"{where} does not exist.")
             for path in _tree(top, folder):
                 if path in seen:
                     continue
@@ -47,8 +47,8 @@ def archive(
                 size += path.stat().st_size if path.is_file() else 0
                 if size > LARGEST:
                     raise PreconditionError(
-                        f"{where}: with it the program's files have more than {LARGEST >> 20} MiB:"
-                        " copy large files to the hosts yourself, and name them by absolute paths"
+                        f"{where} puts the program's files over the {LARGEST >> 20} MiB limit. Copy"
+                        " large files to the hosts yourself, and refer to them by absolute path."
                     )
                 _add(tar, path, folder)
     return content.getvalue()
@@ -77,9 +77,13 @@ def _tree(path: Path, folder: Path, above: tuple[Path, ...] = ()) -> Iterator[Pa
     elif path.is_dir() and path.name != "__pycache__":
         real = path.resolve()
         if not real.is_relative_to(folder.resolve()):
-            raise PreconditionError(f"{path}: leads out of the inventory's folder: copy it there")
+            raise PreconditionError(
+                f"{path} points outside the inventory's directory. Replace the link with a copy."
+            )
         if real in above:
-            raise PreconditionError(f"{path}: is a link to a folder that contains it: remove it")
+            raise PreconditionError(
+                f"{path} links to one of its parent directories. Remove the link."
+            )
         yield path
         for child in sorted(path.iterdir()):
             yield from _tree(child, folder, (*above, real))
@@ -103,5 +107,7 @@ def _content(path: Path, folder: Path) -> bytes:
     with path.open("rb") as file:
         real = os.path.realpath(f"/proc/self/fd/{file.fileno()}" if is_linux() else path)
         if not real.startswith(f"{os.path.realpath(folder)}/"):
-            raise PreconditionError(f"{path}: leads out of the inventory's folder: copy it there")
+            raise PreconditionError(
+                f"{path} points outside the inventory's directory. Replace the link with a copy."
+            )
         return file.read()

@@ -113,7 +113,7 @@ class _Scripts:
             # The last folder has a python3 for machines whose system has none.
             f"export HOME={self._folder} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
             *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
-            *[f"export PATH={self._python}/bin:$PATH"] * bool(self._python),
+            *([f"export PATH={self._python}/bin:$PATH"] if self._python else []),
             *before,
             f"command -v -- {first} >/dev/null || {{ echo {first}': {NOT_FOUND}' >&2; exit 127; }}",
             f"exec {shlex.join(words)}",

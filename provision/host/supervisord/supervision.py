@@ -45,7 +45,7 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
     `python` is a shell word.
     """
     command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
-    return Command(f"end the processes of {folder}", command, stdin)
+    return Command(f"stop the processes in {folder}", command, stdin)
 
 
 def supervised(
@@ -112,7 +112,7 @@ def supervised(
             starting = StartPrograms(names=[name], awaited=[] if name in own else [name])
             yield _control(folder, f"start {name}", starting)
     if not (pending or missing or stopped):
-        yield NoOp("supervisord and its programs run")
+        yield NoOp("supervisord and its programs are running")
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
@@ -122,10 +122,10 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
     """
     ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
     if not ids:
-        yield NoOp("no fault was left behind")
+        yield NoOp("no leftover faults")
         return
     command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
-    yield Command(f"end faults left behind: {', '.join(ids)}", command)
+    yield Command(f"heal leftover faults: {', '.join(ids)}", command)
 
 
 def _group(name: str) -> str:
