@@ -1,4 +1,4 @@
-"""The operations of `provision`, `destroy` and `doctor`."""
+"""Implementations of `fab provision`, `fab destroy` and `fab doctor`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from provision.reporting.result import Listener, Result, reasons
 
 
 class Findings(TypedDict):
-    """Each has the fields of a Finding (provision/doctor/examination.py)."""
+    """The result of `fab doctor`. Each entry is a serialized `examination.Finding`."""
 
     findings: list[dict[str, str]]
 
@@ -39,7 +39,7 @@ def provision(
 def destroy(
     inventory: Inventory, hosts: Sequence[Host], listener: Listener, *, yes: bool
 ) -> Result[Recap]:
-    """Remove these hosts; without any, the orphans."""
+    """Remove the given hosts, or the orphaned hosts if `hosts` is empty."""
     from provision.destroy import destroying  # noqa: PLC0415
 
     names = [host.name for host in hosts]

@@ -1,7 +1,7 @@
-"""Locks that allow one run of provision or destroy at a time.
+"""Locks that prevent concurrent runs of `fab provision` and `fab destroy`.
 
-This machine has a lock for each cluster, and each SSH host has one of its own, because controllers
-on other machines do not see this machine's. A lock ends with its process, however that ends.
+The controller holds one lock per cluster. Each SSH host is locked as well, to keep out controllers
+on other machines. A lock is released when its process exits, even after a crash.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from provision.connect.hosts import Hosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
 
-#: Seconds to wait for the end of another run.
+#: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
 
-# The holder removes the file at its end. So a lock counts only while the path still names the
-# locked file; otherwise the script locks the new one.
+# The holder deletes the file when it is done, so a lock is valid only if the path still refers to
+# the locked file. If it does not, the script retries with the new file.
 LOCK = """
 while :; do
     exec 9>>{file}
@@ -39,18 +39,17 @@ exec sleep infinity
 
 
 class ProvisionError(CommandError):
-    """Nothing can be done on any host; the message says why."""
+    """An error that aborts the whole run, rather than failing a single host."""
 
     kind = "provision"
 
 
 @contextmanager
 def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
-    """Lock these hosts for this run; hosts that cannot be reached are left out.
+    """Lock the given SSH hosts during the block, skipping any that are unreachable.
 
-    The lock is held by a command on the host, which ends with the connection. Raises
-    ProvisionError, which names the holder of the lock. For hosts on this machine
-    `cluster_lock` is enough.
+    Each lock is held by a remote command that exits when the connection closes. Raises
+    ProvisionError if a host is already locked. Local hosts only need `cluster_lock`.
     """
     if abilities(cluster.inventory).is_local:
         yield
@@ -84,8 +83,8 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
                 raise result
         yield
     except KeyboardInterrupt:
-        # The connections are closed, which ends the locks. The next run, or a reboot, removes the
-        # empty files.
+        # Closing the connections has released the locks. The next run or a reboot removes the
+        # leftover files.
         locks.clear()
         raise
     finally:
@@ -98,13 +97,13 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
 
 @contextmanager
 def cluster_lock(cluster: str) -> Iterator[None]:
-    """Allow one run at a time for each cluster on this machine. Raises ProvisionError.
+    """Hold this machine's lock for a cluster. Raises ProvisionError if it is taken.
 
-    The lock is the name of an abstract socket: it ends with the process, however that ends, and
-    leaves no file. A killed run may leave a forked child that has not yet started its program, and
-    holds the name until it does. So this tries for ENDING_SECONDS.
+    The lock is an abstract socket, so it is released when the process exits and leaves no file
+    behind. A forked child of a killed run can hold the socket until it calls exec, so we retry for
+    ENDING_SECONDS.
     """
-    if not system_programs.is_linux():  # hosts are other machines, with locks of their own
+    if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield
         return
     with socket.socket(socket.AF_UNIX) as unix_socket:
@@ -120,7 +119,7 @@ def cluster_lock(cluster: str) -> Iterator[None]:
 
 
 def _try_bind(unix_socket: socket.socket, name: str) -> bool:
-    """Bind the socket to the name; return False while another process has it."""
+    """Bind the socket to `name`. Return False if the name is already in use."""
     try:
         unix_socket.bind(name)
     except OSError as error:

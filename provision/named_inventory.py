@@ -1,4 +1,4 @@
-"""Find and load the inventory of a command, and the hosts that its options name."""
+"""Load the inventory for a command, and resolve the host names in its options."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from provision.reporting.exit_codes import UsageError
 
 
 def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory:
-    """Load the inventory at `path`, or the default one.
+    """Load the inventory at `path`, or the default inventory.
 
-    The default is FAULTLINE_INVENTORY, else inventory.toml in the current folder, else the one
-    beside the fabfile. If the program `reaches_hosts`, it can do so when this returns: for hosts in
-    namespaces, an ordinary user's program enters the user's own. Raises UsageError, NoNamespaces.
+    The default is the first of FAULTLINE_INVENTORY, ./inventory.toml and the inventory next to the
+    fabfile. If `reaches_hosts` is true, a non-root process also enters the user's namespaces when
+    that is necessary to reach the hosts. Raises UsageError or NoNamespaces.
     """
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"
@@ -38,8 +38,10 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
 def named_hosts(
     inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
 ) -> list[Host]:
-    """Return the hosts that an option names, in the inventory's order; without it, all that are
-    allowed. Raises UsageError."""
+    """Return the hosts selected by an option, in inventory order.
+
+    If the option was omitted, return all allowed hosts. Raises UsageError.
+    """
     allowed = inventory.hosts if allowed is None else allowed
     if given is None:
         return list(allowed)
@@ -59,7 +61,7 @@ def named_hosts(
 def named_host(
     inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
 ) -> Host:
-    """Return the one host that an option names; without it, the first. Raises UsageError."""
+    """Return the host selected by an option, or the first host by default. Raises UsageError."""
     first, *more = named_hosts(inventory, option, given, allowed)
     if more and given is not None:
         raise UsageError(f"{option} must be a single host, got {','.join(listed(given))!r}.")
@@ -67,7 +69,7 @@ def named_host(
 
 
 def require_counting(inventory: Inventory) -> None:
-    """Raise UsageError if the cluster has nothing but the user's own programs."""
+    """Raise UsageError if word counting is disabled for this cluster."""
     if not inventory.cluster.counting:
         raise UsageError(
             f"This cluster has no Redis or workers, because {inventory.path} sets"

@@ -1,9 +1,11 @@
-"""An ordinary user's own namespaces, in which the user is root and can make hosts.
+"""Rootless mode: per-user namespaces in which an unprivileged user can create hosts as root.
 
-They have this machine's network and files. Only /run and /var/lib are the user's own, with links to
-all else that is there: so no other cluster is in sight, and paths are the same as for root. One
-process, the holder, keeps the namespaces. Each command joins them, and the last one ends the holder
-if no cluster is left. Hosts' files are in `folder()`.
+The namespaces share the machine's network and files, except that /run and /var/lib are private
+directories with symlinks to the original contents. This hides other users' clusters while keeping
+paths the same as for root. The hosts' files are stored in `folder()`.
+
+A background process, the holder, keeps the namespaces alive, and each command joins them. The last
+command to exit stops the holder if no clusters remain.
 """
 
 from __future__ import annotations
@@ -25,14 +27,13 @@ from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.output import sudo_command
 
-#: Seconds to wait for the holder's begin.
+#: How long to wait for the holder to start, in seconds.
 HOLDER_SECONDS = 60.0
 POLL_SECONDS = 0.01
-#: Where this machine's own /run and /var/lib are, inside the user's.
+#: The subdirectory of the private /run and /var/lib where the original is mounted.
 MACHINE = ".machine"
-#: The holder's program, in the user's folder; $1 is its process id outside. It runs as the first
-#: process of the process namespace, and ignores SIGCHLD, so that the kernel removes orphans that
-#: end.
+#: The holder's script, which runs in the user's data directory. $1 is its PID outside the
+#: namespace. It runs as PID 1 and ignores SIGCHLD, so that the kernel reaps orphaned processes.
 HOLD = f"""
 set -e
 own() {{ # FOLDER, then the options to mount another in its place
@@ -55,7 +56,7 @@ cd /
 exec sleep infinity 2>/dev/null
 """
 NEW = "unshare --user --map-root-user --mount --propagation slave --pid --fork --kill-child"
-#: What forbids namespaces: a kernel setting, its value, and the one that allows them.
+#: Sysctls that can block user namespaces, as (name, blocking value, permitting value).
 SETTINGS = (
     ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),  # Ubuntu 24.04
     ("kernel.unprivileged_userns_clone", "0", "1"),  # older Debian
@@ -65,14 +66,14 @@ PR_SET_PDEATHSIG, PR_SET_DUMPABLE = 1, 4
 
 
 class NoNamespaces(CommandError):
-    """This machine does not let the user make namespaces; the message says what to do."""
+    """User namespaces cannot be created or joined on this machine."""
 
     kind = "namespaces"
 
 
 @cache
 def is_only_user() -> bool:
-    """Return True if this process is root where no other user exists, as in these namespaces."""
+    """Return True if this process is root in a user namespace that maps only one user."""
     try:
         lines = Path("/proc/self/uid_map").read_text().splitlines()
     except FileNotFoundError:  # this system has no user namespaces
@@ -81,19 +82,21 @@ def is_only_user() -> bool:
 
 
 def hides(name: str) -> bool:
-    """Return True if the machine's own /var/lib has this path, which is not the user's."""
+    """Return True if `name` exists in the real /var/lib, hidden behind our private mount."""
     return is_only_user() and Path("/var/lib", MACHINE, name).exists()
 
 
 def folder() -> Path:
-    """Return the folder of the user's hosts on this machine, which a home folder may share with
-    others."""
+    """Return the directory that stores this user's hosts.
+
+    The path includes the hostname, because a home directory may be shared between machines.
+    """
     data = os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share"
     return Path(data) / "faultline" / gethostname()
 
 
 def owner() -> str:
-    """Return this user's number on the machine, and a slash; "" for the machine's root."""
+    """Return the user's real UID followed by a slash, or "" for the real root user."""
     if os.geteuid() != 0:
         return f"{os.geteuid()}/"
     return f"{Path('/proc/self/uid_map').read_text().split()[1]}/" if is_only_user() else ""
@@ -105,16 +108,17 @@ def enter_unless_root() -> None:
 
 
 def require() -> None:
-    """Make the namespaces that `enter_unless_root` needs, if it does. Raises NoNamespaces."""
+    """Create the user's namespaces, unless running as root. Raises NoNamespaces."""
     if os.geteuid() != 0:
         with _in_use(folder()):
             _holder(folder())
 
 
 def enter() -> None:
-    """Continue this program in the user's own namespaces, as root. Raises NoNamespaces.
+    """Continue running as root inside the user's namespaces. Raises NoNamespaces.
 
-    A child continues. This process waits for its end, passes signals on, and exits with its code.
+    This forks and returns only in the child. The parent forwards signals, waits for the child and
+    exits with the same code.
     """
     own = folder()
     with _in_use(own) as lock:
@@ -127,13 +131,13 @@ def enter() -> None:
             os._exit(code)
         _join(holder)
         is_only_user.cache_clear()
-        # An ordinary user's PATH may lack the folders of `ip` and `iptables`.
+        # A regular user's PATH may not include `ip` and `iptables`.
         os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
 
 @contextmanager
 def _in_use(own: Path) -> Iterator[int]:
-    """Mark the namespaces as in use, until the last process that continues from here has ended."""
+    """Hold a shared lock that marks the namespaces as in use. Forked children inherit it."""
     while True:
         try:
             (own / "lib").mkdir(parents=True, exist_ok=True)
@@ -144,10 +148,11 @@ def _in_use(own: Path) -> Iterator[int]:
                 " writable directory."
             ) from None
         own.chmod(0o700)
-        (own / "lib").chmod(0o755)  # whatever the umask: provision refuses what others may change
+        # Override the umask, because provisioning rejects directories that others can write to.
+        (own / "lib").chmod(0o755)
         lock = os.open(own, os.O_RDONLY)
         flock(lock, LOCK_SH)
-        with suppress(FileNotFoundError):  # the last user has just removed it
+        with suppress(FileNotFoundError):  # another command has just removed the directory
             if os.path.samestat(os.fstat(lock), own.stat()):
                 break
         os.close(lock)
@@ -158,10 +163,10 @@ def _in_use(own: Path) -> Iterator[int]:
 
 
 def _holder(own: Path) -> int:
-    """Return the process id of the holder, which is started if there is none."""
+    """Return the PID of the process that holds the namespaces, starting it if necessary."""
     deadline = time.monotonic() + HOLDER_SECONDS
     process: subprocess.Popen[str] | None = None
-    with (own / "holder").open("a+") as file:  # the holder has it locked while it lives
+    with (own / "holder").open("a+") as file:  # locked for as long as the holder is alive
         while True:
             if process is None and _try_lock(file.fileno()):
                 file.truncate(0)
@@ -194,13 +199,13 @@ def _creation_error(reason: str) -> NoNamespaces:
 
 
 def remedy() -> str:
-    """Return what lets ordinary users make namespaces on this machine."""
+    """Return advice on enabling unprivileged user namespaces on this machine."""
     engine = "Containers often block namespaces. See docs/hosts.md for the flags that allow them."
     return forbidding_setting() or engine
 
 
 def forbidding_setting() -> str:
-    """Return a sentence about a setting that forbids user namespaces; "" if there is none."""
+    """Return a message about the sysctl that blocks user namespaces, or "" if none does."""
     for name, forbids, allows in SETTINGS:
         with suppress(OSError):
             if Path("/proc/sys", *name.split(".")).read_text().strip() == forbids:
@@ -212,7 +217,7 @@ def forbidding_setting() -> str:
 
 
 def _join(holder: int) -> None:
-    """Continue in a child inside the holder's namespaces; this process waits for it and exits."""
+    """Join the holder's namespaces and fork. Only the child returns."""
     here = os.getcwd()
     libc = ctypes.CDLL(None, use_errno=True)
     names = ("user", "mnt", "pid_for_children")
@@ -225,20 +230,20 @@ def _join(holder: int) -> None:
     if child := os.fork():
         os._exit(_wait(child))
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-    libc.prctl(PR_SET_DUMPABLE, 1)  # else the process' own files in /proc are another's
+    libc.prctl(PR_SET_DUMPABLE, 1)  # otherwise we would not own our files in /proc
 
 
 def _wait(child: int) -> int:
-    """Wait for a child's end, pass signals on to it, and return its exit code as a shell does."""
+    """Wait for a child while forwarding signals to it, and return a shell-style exit code."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: os.kill(child, received))
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the child itself
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the child receives Ctrl-C directly
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     return code if code >= 0 else 128 - code
 
 
 def _stop_holder_if_unused(own: Path, lock: int) -> None:
-    """End the holder, and remove its files, if no cluster and no other command is left."""
+    """Stop the holder and remove its files, unless a cluster or another command still needs it."""
     if (own / "lib/faultline").exists() or not _try_lock(lock):
         return
     with (own / "holder").open("a+") as file:
@@ -251,12 +256,12 @@ def _stop_holder_if_unused(own: Path, lock: int) -> None:
             path.unlink()
     (own / "holder").unlink()
     for path in (own / "lib" / MACHINE, own / "lib", own / "mount", own, own.parent):
-        with suppress(OSError):  # texts that quickstart has unpacked stay
+        with suppress(OSError):  # keep any sample data that quickstart unpacked
             path.rmdir()
 
 
 def _try_lock(file: int) -> bool:
-    """Lock a file; return False while another process has it locked."""
+    """Try to lock a file without blocking. Return False if another process holds the lock."""
     try:
         flock(file, LOCK_EX | LOCK_NB)
     except BlockingIOError:

@@ -1,8 +1,8 @@
-"""`fab provision`: set up all hosts of an inventory at once, and start their programs.
+"""`fab provision`: set up all hosts in parallel and start their programs.
 
-It makes the namespaces (if hosts are namespaces), gathers the facts of every host, agrees on the
-secrets, and applies each host's plan in a thread of its own. If it is killed at any point, run it
-again: completed steps are not repeated.
+It creates any network namespaces, gathers facts from every host, chooses the shared passwords and
+applies each host's plan in a separate thread. An interrupted run can safely be repeated, and skips
+the steps that already completed.
 """
 
 from __future__ import annotations
@@ -38,10 +38,10 @@ T = TypeVar("T")
 def provision(
     inventory: Inventory, hosts: list[Host], options: Options, reporter: Reporter
 ) -> dict[str, StepCounts]:
-    """Bring `hosts` to the wanted state; return counts by host.
+    """Bring `hosts` to the desired state and return the step counts for each.
 
-    A host's own failures are in its tally and do not stop the others. Raises ProvisionError,
-    ConnectionFailed, InventoryError.
+    A failure on one host is recorded in its counts and does not stop the others. Raises
+    ProvisionError, ConnectionFailed or InventoryError if the whole run cannot proceed.
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError(problems)
@@ -71,7 +71,7 @@ def provision(
 
 
 class _Provisioning:
-    """Facts of the hosts, the secrets they share, and each host's plan."""
+    """The state and phases of a single provisioning run."""
 
     def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
         self.cluster, self.inventory = cluster, cluster.inventory
@@ -81,8 +81,10 @@ class _Provisioning:
     def on_each(
         self, work: Callable[[Host], T], hosts: list[Host], tallies: dict[str, StepCounts]
     ) -> dict[str, T]:
-        """Call `work` for these hosts, and return results. Failures are shown and counted in
-        tallies."""
+        """Run `work` on each host and return the successful results.
+
+        Failures are reported and counted in `tallies`.
+        """
         results: dict[str, T] = {}
         for name, result in self.cluster.each(work, hosts).items():
             if isinstance(result, Exception):
@@ -93,9 +95,9 @@ class _Provisioning:
         return results
 
     def prepare_machine(self, host: Host, tally: StepCounts) -> None:
-        """Install what this machine lacks, before its hosts are made: `ip` may be missing.
+        """Install missing programs, such as `ip`, on this machine before creating local hosts.
 
-        `host` is the first of them, which counts this. Raises ProvisionError, ConnectorError.
+        The changes are attributed to `host`. Raises ProvisionError or ConnectorError.
         """
         connector = self.cluster.connector(host)
         makes_namespaces = connector.has_namespace and not self.options.check
@@ -113,11 +115,11 @@ class _Provisioning:
             raise ProvisionError(str(error)) from None
 
     def facts(self, host: Host) -> Facts:
-        # Without its namespace (--check, --limit) a host can still have files and processes.
+        # A host can have files and processes even if its namespace is missing (--check, --limit).
         connector = self.cluster.connector(host)
         commands = host_facts(self.inventory, host, managed_paths(self.inventory, host))
         facts = gather(connector, commands, outside=(outside := connector.lacks_network))
-        if not facts.python:  # it is installed first, and the facts are then gathered again
+        if not facts.python:  # facts are gathered again once Python is installed
             return facts
         checks, redis = readiness.own_checks(self.inventory, host), self.inventory.redis
         ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
@@ -128,7 +130,7 @@ class _Provisioning:
     def prepare(
         self, hosts: list[Host], tallies: dict[str, StepCounts]
     ) -> tuple[Secrets, dict[str, Facts]]:
-        """Return the secrets that all hosts share, and the facts of the hosts that answer."""
+        """Return the cluster's shared secrets and the facts for each reachable host."""
         facts = self.on_each(self.facts, hosts, tallies)
         if not self.inventory.cluster.counting:
             return Secrets({}, lambda *_: b""), facts
@@ -149,10 +151,10 @@ class _Provisioning:
         return Secrets(hashes, lambda user, digest: self._fetch(all_facts, user, digest)), facts
 
     def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
-        """Raise ProvisionError if servers that copy each other's data differ in their release.
+        """Raise ProvisionError unless all hosts run the same Redis release.
 
-        A replica cannot read the copy of a newer primary, and asks for it again for ever. Hosts
-        without a server get their packages first, and new `facts`.
+        A replica cannot load a snapshot from a newer primary and would retry forever. Redis is
+        first installed on any host that does not have it, and `facts` is updated in place.
         """
 
         def install(host: Host) -> Facts:
@@ -180,7 +182,7 @@ class _Provisioning:
             )
 
     def note_orphans(self, facts: dict[str, Facts]) -> None:
-        """Report orphans, which rosters list and the inventory does not: they continue to run."""
+        """Warn about hosts that were removed from the inventory but may still be running."""
         roster = {name: entry for fact in facts.values() for name, entry in fact.roster.items()}
         self.orphans = rosters.orphans(self.inventory, roster)
         for host in self.orphans:
@@ -202,8 +204,10 @@ class _Provisioning:
         self.reporter.step(host.name, "")
 
     def await_programs(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
-        """Wait for the user's own programs, after all hosts have started theirs: they may need each
-        other."""
+        """Wait for the user programs to become ready.
+
+        This runs after all hosts are provisioned, because the programs may depend on each other.
+        """
         texts = {}
         for host in map(self.inventory.host, facts):
             tally, programs = tallies[host.name], self.inventory.programs_of(host)

@@ -1,7 +1,7 @@
-"""The output of provision and destroy: the changes on each host, and a recap at the end.
+"""Progress output and the final recap for `fab provision` and `fab destroy`.
 
-On a terminal each host has a live line. Above it is a table of steps with the hosts side by side,
-or else a line for each change; elsewhere there are only these lines, plain.
+On a terminal, each host has a live status line, shown below either a table of steps or a list of
+changes. Redirected output has one plain line per change.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ STYLES = {
     "failed": "bold red",
     "ok": "green",
 }
-#: Up to so many changes are also named below a table of steps.
+#: List the individual changes below the table if there are no more than this many.
 FEW_CHANGES = 9
-#: Characters that a table of steps needs for their names, and for each host.
+#: The widths of the step column and of each host column, in characters.
 STEP_WIDTH, HOST_WIDTH = 18, 12
 
 
@@ -49,7 +49,7 @@ class Recap(TypedDict):
 
 @dataclass
 class StepCounts:
-    """Counts of one host's actions; `error` is the first failure's message."""
+    """Action counts for one host. `error` holds the message from the first failure."""
 
     ok: int = 0
     changed: int = 0
@@ -66,7 +66,7 @@ class StepCounts:
 
 
 class Reporter:
-    """Shows events of several hosts at once, on ``out``. A context manager; safe for threads."""
+    """A thread-safe context manager that displays progress for several hosts on ``out``."""
 
     def __init__(self, hosts: Iterable[str], out: TextIO | None, *, by_step: bool = False) -> None:
         self.console = Console(file=out or StringIO(), highlight=False, soft_wrap=True)
@@ -100,7 +100,7 @@ class Reporter:
             self.console.print(line)
 
     def step(self, host: str, name: str) -> None:
-        """End a host's step, and begin the one of this name, unless that is ""."""
+        """Move a host on to the named step. Pass "" to just finish the current step."""
         self._current[host] = name
         if self._by_step and name:
             self._steps.setdefault(name, {}).setdefault(host, Counter())
@@ -112,7 +112,7 @@ class Reporter:
     def _table(self) -> Table:
         table = Table("step", *self._hosts, box=None, pad_edge=False)
         is_wide = STEP_WIDTH + HOST_WIDTH * len(self._hosts) <= self.console.width
-        for step in list(self._steps):  # a copy: threads add to it
+        for step in list(self._steps):  # copy, because other threads add steps
             table.add_row(step, *(self._cell(step, host, is_wide) for host in self._hosts))
         return table
 
@@ -129,7 +129,11 @@ class Reporter:
         return "[green]ok[/]"
 
     def event(self, host: str, kind: str, text: str, detail: str = "") -> None:
-        """Show an event. `kind`: begin (only shown live), would, changed, failed, ok."""
+        """Report an event on a host.
+
+        `kind` is "begin", "would", "changed", "failed" or "ok". A "begin" event only updates the
+        live status line.
+        """
         with self._lock:
             if self._progress is not None and host in self._rows:
                 self._progress.update(self._rows[host], description=f"{host}: {escape(text)}")
@@ -146,13 +150,13 @@ class Reporter:
                 self.console.print(escape(detail.rstrip("\n")))
 
     def note(self, text: str) -> None:
-        """Show a message that concerns no single host."""
+        """Print a message that is not specific to one host."""
         self.notes.append(text)
         with self._lock:
             self.console.print(f"[yellow]note    [/] {escape(with_program_name(text))}")
 
     def recap(self, tallies: dict[str, StepCounts]) -> Result[Recap]:
-        """Show one line for each host, in the form of Ansible's recap, and return the same."""
+        """Print an Ansible-style recap line for each host, and return the counts as a Result."""
         width = max((len(name) for name in tallies), default=0)
         for name, tally in tallies.items():
             style = "failed" if tally.failed else "changed" if tally.changed else "ok"

@@ -12,7 +12,11 @@ from provision.reporting.result import Listener, Result, reasons
 
 
 class Readiness(TypedDict):
-    """``not_ready``: {host: {program: reason}}. ``errors``: {host: why it does not answer}."""
+    """The result of waiting for programs to become ready.
+
+    ``not_ready`` has the form {host: {program: reason}}. ``errors`` maps each unreachable host to
+    its error message.
+    """
 
     ready: bool
     not_ready: dict[str, dict[str, str]]
@@ -50,8 +54,9 @@ def restart(
             f"There is nothing to restart on {where}. Check [[programs]] in the inventory."
         )
     with Hosts(inventory) as cluster:
-        if empty and len(own) > 1:  # or a new node could copy the data of an old one
-            # The restart does this too, and reports any errors.
+        # Kill all nodes first, or a wiped node could copy data from one that is still running.
+        if empty and len(own) > 1:
+            # Ignore errors here. The restart kills them again and reports any failures.
             cluster.each(lambda host: cluster.call(host, KillPrograms(names=own[host])), own)
         restarts = {host: RestartPrograms(names=own[host], empty=empty) for host in own}
         _, failed = divided(cluster.each(lambda host: cluster.call(host, restarts[host]), own))

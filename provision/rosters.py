@@ -1,8 +1,8 @@
-"""The roster: a file on each host that lists all hosts of its cluster.
+"""The roster, a file on each host that lists every host in the cluster.
 
-It shows which hosts are missing from an inventory, until they are destroyed. It has a host's
-address, but no command or key to reach it: data from a host must not choose what runs here. An
-orphan is reached with the settings of the inventory's first host.
+It is used to find orphans: hosts that were removed from the inventory but not destroyed. It stores
+addresses but no proxy commands or keys, because data from a host must never control what runs on
+the controller. Orphans are reached using the settings of the first host in the inventory.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ PLACE = ("name", "address", "user", "port", "ssh_address", "data")
 
 
 def roster_file(hosts: Iterable[Host]) -> bytes:
-    """Return the roster's file: one line of JSON."""
+    """Serialize the roster as one line of JSON."""
     entries = [{key: getattr(host, key) for key in PLACE} for host in hosts]
     return (json.dumps({"hosts": entries}) + "\n").encode()
 
 
 def orphans(inventory: Inventory, roster: Mapping[str, dict[str, Any]]) -> list[Host]:
-    """Return the roster's hosts that the inventory does not list; damaged entries are skipped."""
+    """Return the hosts that are in the roster but not the inventory, skipping invalid entries."""
     names = {host.name for host in inventory.hosts}
     fields = NETNS_HOST if abilities(inventory).is_local else SSH_HOST
     hosts = []

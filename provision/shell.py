@@ -1,4 +1,4 @@
-"""`fab exec` and `fab shell`: run any program where the hosts of this machine are."""
+"""`fab exec` and `fab shell`: run arbitrary commands inside a local cluster."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Ran(TypedDict):
 
 
 def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) -> Result[Ran]:
-    """Run a command line. For a person it replaces this process."""
+    """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
     if listener.is_person:
         _replace(words)
@@ -42,7 +42,7 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
-    """Return the words before a command in a host's network, with its name."""
+    """Return the prefix that runs a command with a host's network and hostname."""
     if not abilities(inventory).is_local:
         raise UsageError("This command only works with local hosts. Use `ssh` for remote hosts.")
     if reason := astray(inventory, command_line):

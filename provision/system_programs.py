@@ -1,7 +1,7 @@
-"""The system programs that faultline runs, and the packages that contain them.
+"""The system programs that faultline needs, and the packages that provide them.
 
-It also runs as a program, before anything is installed. So it needs no other module, and has the
-syntax of Python 3.6, which reads some annotations only as strings.
+This module also runs as a standalone script before anything is installed, so it must use only the
+standard library and Python 3.6 syntax. That is why some annotations are quoted.
 """
 
 import argparse
@@ -16,13 +16,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-#: The folders in which hosts look for programs.
+#: The search path for programs on hosts.
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-#: The system's Pythons, as a shell finds them.
+#: Shell globs that match the system's Python interpreters.
 PYTHONS = " ".join(f"{bin}/python3 {bin}/python3.1[1-9]" for bin in ("/usr/bin", "/usr/local/bin"))
-#: Runs a program as a user without any rights.
+#: The prefix that runs a command as an unprivileged user.
 NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
-#: Makes what hosts in namespaces consist of, as far as its programs are installed. Nothing stays.
+#: Tests namespace support using whichever tools are installed, and leaves nothing behind.
 TRIAL = """
 [ -w /var/lib ] || [ -n "$1" ] || { echo /var/lib is read-only >&2; exit 1; }
 unshare $1 --mount --net sh -ec '
@@ -31,7 +31,7 @@ unshare $1 --mount --net sh -ec '
     ! command -v iptables || iptables -w -A INPUT -j DROP'
 """
 AS_USER = "--user --map-root-user --pid --fork --mount-proc"
-#: The beginnings of commands that install packages, by the machine's package manager.
+#: The install command for each package manager.
 INSTALL = {
     "apt-get": "apt-get install",
     "dnf": "dnf install",
@@ -47,7 +47,7 @@ def _table(text: str) -> "dict[str, tuple[str, ...]]":
     return {name: tuple(packages) for name, *packages in rows}
 
 
-#: The programs that every host needs, and the package with each in the order of INSTALL.
+#: The programs that every host needs, with one package column per entry in INSTALL.
 EVERY = _table("""
     redis-server  redis-server    valkey           valkey      valkey
     python3       python3         python3          python      python3
@@ -55,7 +55,7 @@ EVERY = _table("""
     flock         util-linux      util-linux       util-linux  util-linux
     find          findutils       findutils        findutils   findutils
 """)
-#: Those of hosts with a firewall, and of hosts with users of their own.
+#: Additional programs for hosts with a firewall (FIREWALL) or dedicated users (USERS).
 FIREWALL = _table("""
     iptables      iptables        iptables-nft     iptables    iptables
     ip            iproute2        iproute          iproute2    iproute2
@@ -66,13 +66,13 @@ USERS = _table("""
     setsid        util-linux      util-linux       util-linux  util-linux
     useradd       passwd          shadow-utils     shadow      shadow
 """)
-#: Those of hosts with disks of their own.
+#: Additional programs for hosts with disk images.
 DISKS = _table("""
     mkfs.ext4     e2fsprogs       e2fsprogs        e2fsprogs   e2fsprogs
     mount         mount           util-linux       util-linux  util-linux
 """)
 HOST = {**EVERY, **FIREWALL, **USERS}
-#: What some commands need. PYTHON stands for the name of the system's Python, such as python3.
+#: Programs that only some commands need. PYTHON is replaced by a name such as python3.
 OTHERS = _table("""
     venv          PYTHON-venv     python3          python      python3
     cc            gcc,libc6-dev   gcc              gcc         gcc
@@ -81,9 +81,9 @@ OTHERS = _table("""
     ssh           openssh-client  openssh-clients  openssh     openssh-clients
     bwrap         bubblewrap      bubblewrap       bubblewrap  bubblewrap
 """)
-#: Without these a cluster on this machine is slower, or has no namespaces.
+#: A local cluster works without these, but is slower or cannot use namespaces.
 OPTIONAL = ("cc", "Python.h", *FIREWALL)
-#: A Redis for those who may not install packages, or whose system has an old one.
+#: Advice for users who cannot install packages, or whose system Redis is too old.
 CONDA_REDIS = (
     "You can install Redis with `micromamba create -y -p DIR -c conda-forge redis-server` and set"
     ' [redis] server = "DIR/bin/redis-server" in the inventory.'
@@ -100,9 +100,10 @@ def is_linux() -> bool:
 
 
 def python_word(first: "Iterable[str]" = ()) -> str:
-    """Return a shell word for the first CPython from 3.11 on: of these words, or the system's.
+    """Return a shell expression that finds CPython 3.11 or later.
 
-    Hosts' packages have no builds for free-threaded Pythons.
+    The candidates in `first` are tried before the system interpreters. Free-threaded builds are
+    skipped, because our dependencies have no wheels for them.
     """
     return (
         f'"$(for p in {" ".join([*first, PYTHONS])}; do case $("$p" -VV 2>&1) in'
@@ -111,9 +112,10 @@ def python_word(first: "Iterable[str]" = ()) -> str:
 
 
 def redis_word(last: "Iterable[str]" = ()) -> str:
-    """Return a shell word for the first Redis or Valkey from 7 on: the system's, then these paths.
+    """Return a shell expression that finds version 7 or later of Redis or Valkey.
 
-    If all are older, it is one of those.
+    The system's servers are tried before the paths in `last`. If all of them are too old, it
+    expands to the last one found.
     """
     paths = " ".join(
         ['"$(command -v redis-server)" "$(command -v valkey-server)"', *map(shlex.quote, last)]
@@ -124,15 +126,15 @@ def redis_word(last: "Iterable[str]" = ()) -> str:
     )
 
 
-@lru_cache(maxsize=None)  # noqa: UP033 - as in Python 3.6
+@lru_cache(maxsize=None)  # noqa: UP033 - for Python 3.6
 def own_python(one_user: bool) -> "tuple[str, ...]":
-    """Return the Python that runs this program, if the users of hosts on this machine can."""
+    """Return the current interpreter's path in a tuple, or () if local hosts cannot run it."""
     return _runnable([os.path.realpath(getattr(sys, "_base_executable", sys.executable))], one_user)
 
 
 @lru_cache(maxsize=None)  # noqa: UP033
 def own_servers(one_user: bool) -> "tuple[str, ...]":
-    """Return the Redis servers on this user's PATH or beside this Python that hosts can run."""
+    """Find Redis servers that hosts can run, on the user's PATH or next to this interpreter."""
     folders = [*os.get_exec_path(), os.path.join(sys.base_prefix, "bin")]
     folders = [f for f in dict.fromkeys(folders) if os.path.isabs(f) and f not in PATH.split(":")]
     names = ("redis-server", "valkey-server")
@@ -140,7 +142,7 @@ def own_servers(one_user: bool) -> "tuple[str, ...]":
 
 
 def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
-    """Return the programs that hosts' users can run: often not those below a home folder."""
+    """Return the paths that the cluster's users can execute. Home directories are often private."""
     return tuple(
         path
         for path in paths
@@ -150,9 +152,9 @@ def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
 
 
 def namespace_error(may_install: bool) -> str:
-    """Try network namespaces as this user, and return the error; "" if they work.
+    """Test whether this user can create network namespaces. Return the error, or "" on success.
 
-    Missing programs are one, unless this user `may_install` them.
+    Missing tools count as an error unless they can be installed (`may_install`).
     """
     done = _run(TRIAL, "sh", AS_USER if os.geteuid() else "")
     if done.returncode != 0:
@@ -165,15 +167,15 @@ def namespace_error(may_install: bool) -> str:
 
 
 def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") -> str:
-    """Return a shell script that prints those of the programs that a machine lacks.
+    """Return a shell script that prints which of the given programs are not installed.
 
-    `python` and `redis` are shell words for these two.
+    `python` and `redis` are shell expressions for the paths of Python and the Redis server.
     """
     python = python or python_word()
     special = {
         "redis-server": f"[ -n {redis or redis_word()} ]",
         "python3": f"command -v python3 || [ -n {python} ]",
-        # A missing Python is not an old one too.
+        # Don't report a missing Python as outdated too.
         "python3.11": f"! command -v python3 || [ -n {python} ]",
         "venv": f"{python} -c 'import ensurepip'",
         "Python.h": f"{python} -c 'import sysconfig;"
@@ -184,23 +186,23 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
 
 
 def packages(manager: str, names: "Collection[str]", python: str = "python3") -> "list[str]":
-    """Return the packages that contain the programs. `python` is the system's Python."""
+    """Return the packages that provide the programs. `python` is the system Python's name."""
     column = list(INSTALL).index(manager)
-    if "python3.11" in names:  # what else needs a Python needs the new one
+    if "python3.11" in names:  # related packages must match the new Python
         python = HOST["python3.11"][column]
     found = ",".join({**HOST, **DISKS, **OTHERS}[name][column] for name in names)
     return list(dict.fromkeys(found.replace("PYTHON", python).split(",")))
 
 
 def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> str:
-    """Return how to install the programs, for a person."""
+    """Return a sentence that tells the user how to install the programs."""
     if manager not in INSTALL:
         return "Use your system's package manager to install what is missing."
     return f"Run `{INSTALL[manager]} {' '.join(packages(manager, names, python))}` as root."
 
 
 def refusal(manager: str, names: "Collection[str]", python: str = "python3") -> str:
-    """Return the message for a machine that lacks the programs."""
+    """Return an error message that lists missing programs and explains how to install them."""
     text = f"Cannot find {', '.join(names)}. {remedy(manager, names, python)}"
     if "python3.11" in names or "python3" in names:
         text += ' To use an existing Python that all users can run, set [cluster] python = "PATH".'
@@ -208,12 +210,12 @@ def refusal(manager: str, names: "Collection[str]", python: str = "python3") -> 
 
 
 def remedy_here(names: "Collection[str]") -> str:
-    """Return how to install the programs on this machine, for a person."""
+    """Return instructions for installing the programs on this machine."""
     return remedy(_output(MANAGER).strip(), names)
 
 
 def _run(script: str, *words: str) -> "subprocess.CompletedProcess[bytes]":
-    return subprocess.run(  # noqa: UP022 - as in Python 3.6
+    return subprocess.run(  # noqa: UP022 - for Python 3.6
         ["/bin/sh", "-c", script, *words],
         check=False,
         env={"PATH": PATH},
@@ -274,7 +276,7 @@ def main() -> int:
     manager, python, *missing = _output(
         f'echo "$({MANAGER})"; echo {python}; {script}'
     ).splitlines()
-    # Debian names the packages of its default Python without a version.
+    # Debian's packages for its default Python have no minor version in their names.
     is_default = not python or os.path.realpath(python) == os.path.realpath("/usr/bin/python3")
     python = "python3" if is_default else python.rpartition("/")[2]
     if missing and options.packages and manager:

@@ -1,1 +1,1 @@
-"""Reach hosts by SSH, in namespaces or as plain processes. Runs on the controller."""
+"""Connectors for SSH, network namespace and plain-process hosts. Runs on the controller."""

@@ -1,8 +1,9 @@
-"""Call the agent on a host (provision/agent/): a request goes out, and its result comes back.
+"""Send requests to the agent on a host (provision/agent/) and read its replies.
 
-Normally this runs the agent that `provision` installed. If a host has another version, or none, the
-controller sends its own copy along with the request. That is how `status`, `heal` and `destroy`
-work on a host that has not been upgraded, and `provision` on one whose environment is broken.
+Normally this runs the agent that `provision` installed. If that agent is missing or is a different
+version, the controller sends its own copy along with the request. This lets `status`, `heal` and
+`destroy` work on a host that has not been upgraded, and lets `provision` repair a broken
+environment.
 """
 
 import json
@@ -18,10 +19,10 @@ from provision.connect.contract import CommandFailed, Connector, ConnectorError,
 
 R = TypeVar("R")
 
-#: Exit codes of our shell commands: the host has no Python environment, or one without the agent.
+#: Exit codes that our shell wrapper uses for a missing Python environment and a missing agent.
 NO_PYTHON, NO_AGENT = 127, 126
 NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
-#: Imports the modules on the first line of standard input from memory, and runs the agent.
+#: Reads module sources from the first line of stdin, imports them from memory and runs the agent.
 BOOTSTRAP = """
 import base64, json, sys, zlib
 from importlib.machinery import ModuleSpec
@@ -37,12 +38,12 @@ from provision.agent.__main__ import main
 main(sys.argv[1])
 """
 
-#: A faster way to run the installed agent, which returns None where it does not apply.
+#: An optional fast path for running the installed agent. It returns None if it does not apply.
 shortcut: Callable[[Connector, str, Request[Any]], ShellResult | None] | None = None
 
 
 class AgentError(ConnectorError):
-    """The host was reached, but could not carry out a request. `cause` says why, for programs."""
+    """The host is reachable, but the request failed. `cause` is a machine-readable reason."""
 
     def __init__(self, host: str, cause: ErrorKind, reason: str) -> None:
         self.cause, self.reason = cause, NOT_PROVISIONED if cause == "not_provisioned" else reason
@@ -57,9 +58,10 @@ def call(
     python: str = "",
     outside: bool = False,
 ) -> R:
-    """Have the host with this data folder run a request. Raises AgentError and ConnectorError.
+    """Run a request on the host whose data directory is `folder`, and return the result.
 
-    `python` is a shell word for the Python to use if the host's environment does not work.
+    `python` is a shell expression for a fallback interpreter, used if the host's environment is
+    broken. Raises AgentError or ConnectorError.
     """
 
     def run(command: str, stdin: str) -> ShellResult:
@@ -78,7 +80,7 @@ def call(
 
 
 def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R]:
-    """Yield the results of a request that has several. Raises AgentError and ConnectorError."""
+    """Yield the results of a streaming request. Raises AgentError or ConnectorError."""
 
     def results(command: str, stdin: str) -> Iterator[R]:
         try:
@@ -98,7 +100,7 @@ def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R
 
 @contextmanager
 def unless_unprovisioned() -> Iterator[None]:
-    """Leave the block without an error if the host turns out not to be provisioned."""
+    """Suppress the error that is raised when a host is not provisioned."""
     try:
         yield
     except AgentError as error:
@@ -107,17 +109,17 @@ def unless_unprovisioned() -> Iterator[None]:
 
 
 def shell_command(folder: str, request: Request[Any]) -> str:
-    """Return a shell command that has the installed agent run a request, and fails if that does."""
+    """Build a shell command that sends a request to the installed agent and fails on error."""
     return f"printf %s {shlex.quote(_json(request))} | {_agent(folder)}"
 
 
 def with_own_copy(python: str, folder: str, request: Request[Any]) -> tuple[str, str]:
-    """Return a shell command and its input, which run a request with this controller's agent."""
+    """Return the shell command and stdin that run a request using the controller's agent code."""
     return f"{python} -I -c {shlex.quote(BOOTSTRAP)} {folder}", f"{_sources()}\n{_json(request)}"
 
 
 def installed_at(folder: str) -> str:
-    """Return a glob that matches if a host's environment has an agent."""
+    """Return a glob for the agent's install location on a host."""
     return f"{folder}/env/lib/python3*/site-packages/provision/agent"
 
 

@@ -1,7 +1,8 @@
-"""Run the agent for a host on this machine in a fork of this process, to save starting Python.
+"""Run a local host's agent in a forked process, to avoid Python's startup cost.
 
-Only the command server does this (faultline/dispatch/command_server.py). The timers that its forks
-leave behind have the server's command line, so killing the user's program by name spares them.
+Only the command server (faultline/dispatch/command_server.py) does this. Fault timers started by
+these forks inherit the server's command line, so they survive if the user's program is killed by
+name.
 """
 
 import io
@@ -22,8 +23,8 @@ from provision.connect.contract import ENVIRONMENT, CommandTimedOut, Connector, 
 from provision.connect.loopback import LoopbackConnector
 from provision.connect.netns import enter
 
-#: A fork of a thread must not import anything, because another thread may hold the import's lock.
-#: Snapshots are left out: they need the host's own version of the word count.
+#: Modules to preload. Importing after a fork can deadlock if another thread held the import lock.
+#: Snapshots are excluded because they need the host's version of the word count.
 MODULES = (
     *(f"provision.agent.{module}" for module in MESSAGES if module != "snapshot"),
     *("cgroups.v1", "cgroups.v2", "cgroups.signals"),
@@ -32,7 +33,7 @@ MODULES = (
 
 
 def enable() -> None:
-    """Have `agent.call` use forks from now on."""
+    """Make `agent.call` fork instead of starting a new interpreter, where possible."""
     for module in MODULES:
         import_module(module)
     agent.shortcut = _call
@@ -51,7 +52,7 @@ def _call(connector: Connector, folder: str, request: Request[Any]) -> ShellResu
             _child(connector, folder, request, theirs)
     reply = ""
     try:
-        # Closing the connector ends this wait, as it does after Ctrl-C.
+        # Closing the connector, for example on Ctrl-C, interrupts this wait.
         with connector.connected(ours), ours.makefile() as replies:
             ours.settimeout(seconds)
             reply = replies.readline()
@@ -60,7 +61,7 @@ def _call(connector: Connector, folder: str, request: Request[Any]) -> ShellResu
     finally:
         if not reply:
             os.kill(child, signal.SIGKILL)
-            with suppress(ProcessLookupError):  # it has not yet become the leader of a group
+            with suppress(ProcessLookupError):  # the child is not a group leader yet
                 os.killpg(child, signal.SIGKILL)
         code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     return ShellResult(name, code, reply, "")

@@ -1,8 +1,8 @@
-"""The contract of a connector, which reaches one host: run, stream, put, get.
+"""The connector interface, for running commands and transferring files on a single host.
 
-A host is a network namespace, plain processes on this machine, or a machine behind SSH. A kind of
-connection implements two things: to execute a script with bytes in and out, and to follow its
-output. It also states what its hosts can do: other code asks that, never which kind it is.
+A host is a network namespace, a set of plain local processes, or a machine reached over SSH. Each
+connector implements two primitives: running a script to completion and streaming a script's output.
+It also declares capability flags, which callers should check instead of the connector's type.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
 from provision.system_programs import PATH
 
-# Logins have different environments on different hosts; supervised programs must not.
+# Login environments vary between hosts, so supervised programs get a fixed one.
 ENVIRONMENT = {
     "PATH": PATH,
     "LANG": "C.UTF-8",
 }
-OUTPUT_CHARACTERS = 800  # the end of a failed command's output, repeated in the error
-COMMAND_CHARACTERS = 200  # the beginning of a command, repeated in the error
+OUTPUT_CHARACTERS = 800  # how much trailing output to quote in an error
+COMMAND_CHARACTERS = 200  # how much of a command to quote in an error
 
 
 class ConnectorError(CommandError):
@@ -45,7 +45,7 @@ class ConnectionFailed(ConnectorError):
 
 
 class CommandFailed(ConnectorError):
-    """A command ended with an exit code other than 0."""
+    """A command exited with a nonzero code."""
 
     def __init__(self, host: str, result: ShellResult) -> None:
         self.host, self.result = host, result
@@ -57,7 +57,7 @@ class CommandFailed(ConnectorError):
 
 
 class CommandTimedOut(ConnectorError):
-    """A command did not end in time. It was killed, but may have had its effect."""
+    """A command timed out and was killed. It may still have taken effect."""
 
     def __init__(self, host: str, command: str, seconds: float) -> None:
         super().__init__(
@@ -85,16 +85,16 @@ class RawResult:
 
 
 class Connector(ABC):
-    """Reaches one host as root. Several threads may use it at once, and any may call `close`.
+    """A thread-safe connection that runs commands on one host as root.
 
-    Where a cluster has only one user, "root" means that user.
+    Any thread may call `close`. In a single-user cluster, "root" means that user.
     """
 
-    #: Hosts share this machine: its files, programs and memory.
+    #: Whether hosts share this machine's files, programs and memory.
     is_local: ClassVar[bool] = False
-    #: Each host has a network stack of its own, whose packets can be dropped and delayed.
+    #: Whether each host has its own network stack, so that packets can be dropped and delayed.
     has_firewall: ClassVar[bool] = True
-    #: Provision makes a network namespace for each host. `network` is its file.
+    #: Whether provisioning creates a network namespace for each host. `network` is its path.
     has_namespace: ClassVar[bool] = False
     network: Path | None = None
 
@@ -106,37 +106,37 @@ class Connector(ABC):
     def _execute(
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
-        """Run a shell script to its end; None when it was killed after `timeout` seconds."""
+        """Run a shell script to completion. Return None if it timed out and was killed."""
 
     @abstractmethod
     def _follow(self, script: str) -> Iterator[str | int]:
-        """Yield lines of output as they come, without newlines, and at the end the exit code."""
+        """Yield output lines (without newlines) as they arrive, followed by the exit code."""
 
     @abstractmethod
     def close(self) -> None:
-        """End the connection and the commands that run through it. May be called twice."""
+        """Close the connection and kill any running commands. Safe to call more than once."""
 
     @property
     def lacks_network(self) -> bool:
-        """True while the host's namespace is missing: commands can then run only `outside`."""
+        """Whether the host's namespace is missing, in which case commands need `outside=True`."""
         return self.network is not None and not self.network.exists()
 
     def enter(self) -> list[str]:
-        """Return the words before a program of this machine that is to run in the host's network.
+        """Return the command prefix that runs a local program in the host's network.
 
         Raises ConnectionFailed.
         """
         raise ConnectionFailed(f"{self.host.name} is a remote host. Use `ssh` to reach it.")
 
     def command_line(self, words: list[str]) -> list[str]:
-        """Return the command of this machine that runs a program on the host, as root.
+        """Return a local command line that runs `words` on the host as root.
 
         Raises ConnectionFailed.
         """
         return [*self.enter(), "env", "-i", f"HOME={Path.home()}", f"PATH={PATH}", *words]
 
     def end(self) -> None:
-        """Close the connection for good: later calls raise ConnectionFailed."""
+        """Close the connection permanently, so that further use raises ConnectionFailed."""
         self._ended = True
         self.close()
 
@@ -154,10 +154,13 @@ class Connector(ABC):
         timeout: float | None = 60,
         outside: bool = False,
     ) -> ShellResult:
-        """Run a shell command as root, or as `user`; `timeout` in seconds, None for no limit.
+        """Run a shell command as `user`, or as root by default.
 
-        `outside` asks for the network beyond the cluster (package downloads).
-        Raises ConnectionFailed, CommandTimedOut, and with `check` CommandFailed.
+        `timeout` is in seconds, and None disables it. Set `outside` if the command needs network
+        access beyond the cluster, for example to download packages.
+
+        Raises ConnectionFailed or CommandTimedOut. If `check` is true, a nonzero exit code raises
+        CommandFailed.
         """
         result = self._raw(command, user, stdin, timeout, outside).decode(command)
         if check and result.exit_code != 0:
@@ -165,14 +168,14 @@ class Connector(ABC):
         return result
 
     def run_bytes(self, command: str, stdin: str | bytes | None = None) -> RawResult:
-        """Run a shell command as root without a time limit; return its output undecoded."""
+        """Run a shell command as root with no timeout, and return its output as bytes."""
         return self._raw(command, None, stdin, None, False)
 
     def stream(self, command: str, *, user: str | None = None) -> Generator[str, None, None]:
-        """Yield lines of standard output and standard error as they come.
+        """Run a shell command and yield its stdout and stderr lines as they arrive.
 
-        Closing the generator (or Ctrl-C) kills the command and its children.
-        Raises ConnectionFailed, and CommandFailed at the end when the exit code is not 0.
+        Closing the generator or pressing Ctrl-C kills the command and its children. Raises
+        ConnectionFailed, or CommandFailed if the command exits with a nonzero code.
         """
         self._require_not_ended()
         last = ""
@@ -195,11 +198,11 @@ class Connector(ABC):
         mode: int = 0o644,
         timeout: float | None = 120,
     ) -> None:
-        """Replace a file atomically: readers see the old or the new content, never a wider mode.
+        """Replace a file atomically, without ever exposing it with looser permissions.
 
-        If another user may write to the folder, pass that `user`, who then writes the file and owns
-        it: root would follow a link that was put in the path meanwhile. Raises CommandFailed, and
-        keeps the old file, when not all of the content has arrived.
+        If a non-root user can write to the directory, pass that user as `user`. The file is then
+        written and owned by that user, so root cannot be tricked into following a symlink. If the
+        upload is incomplete, the old file is kept and CommandFailed is raised.
         """
         target = shlex.quote(path)
         temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")
@@ -219,14 +222,14 @@ fi
         self.run(command, user=user, stdin=content, timeout=timeout)
 
     def get(self, path: str, *, user: str | None = None, timeout: float | None = 120) -> bytes:
-        """Read a file, as `user` if another than root may write to its folder.
+        """Read a file from the host. Raises CommandFailed if it does not exist.
 
-        Raises CommandFailed when there is none.
+        If a non-root user can write to the file's directory, pass that user as `user`.
         """
         command = f"cat -- {shlex.quote(path)}"
         raw = self._raw(command, user, None, timeout, False)
         if raw.exit_code != 0:
-            # The error must not repeat the content, which may be a secret.
+            # Keep the content out of the error, because it may be a secret.
             raise CommandFailed(self.host.name, replace(raw, stdout=b"").decode(command))
         return raw.stdout
 
@@ -253,7 +256,7 @@ fi
 
 
 def script(command: str, user: str | None) -> str:
-    """Return a shell script that runs `command` in ENVIRONMENT, as `user` unless that is None."""
+    """Wrap `command` in a script that sets ENVIRONMENT and switches to `user`, if given."""
     exports = " ".join(f"{key}={value}" for key, value in ENVIRONMENT.items())
     if user is not None:
         command = f"exec {run_as(user)}sh -c {shlex.quote(command)}"
@@ -261,13 +264,15 @@ def script(command: str, user: str | None) -> str:
 
 
 def run_as(user: str) -> str:
-    """Return the words before a command that root runs as `user`. Where root is the only user,
-    `runuser` fails."""
+    """Return the prefix that runs a command as `user`.
+
+    The prefix is empty for root, because `runuser` fails when root is the only user.
+    """
     return "" if user == "root" else f"runuser -u {shlex.quote(user)} -- "
 
 
 def shorten(command: str) -> str:
-    """Return a command in one line, short enough for a message."""
+    """Collapse a command to one line and truncate it for use in a message."""
     line = " ".join(command.split())
     return line if len(line) <= COMMAND_CHARACTERS else f"{line[:COMMAND_CHARACTERS]}..."
 
@@ -280,5 +285,5 @@ def kill(process: subprocess.Popen[bytes]) -> None:
         process.wait()
     for pipe in (process.stdin, process.stdout, process.stderr):
         if pipe is not None:
-            with suppress(OSError):  # unsent input of a dead process
+            with suppress(OSError):  # buffered input cannot be flushed to a dead process
                 pipe.close()

@@ -1,4 +1,4 @@
-"""Make the connector of a host in the inventory."""
+"""Create the right connector for a host."""
 
 from __future__ import annotations
 
@@ -11,16 +11,18 @@ from provision.inventory.model import Host, Inventory
 
 
 def abilities(inventory: Inventory) -> type[Connector]:
-    """Return the class of a cluster's connectors, which states what its hosts can do."""
-    if inventory.cluster.connection == "ssh":  # it has the defaults, and is slow to import
+    """Return a connector class whose flags describe what the cluster's hosts support."""
+    # SshConnector uses the default flags and is slow to import.
+    if inventory.cluster.connection == "ssh":
         return Connector
     return LoopbackConnector if inventory.cluster.connection == "loopback" else NetnsConnector
 
 
 def connect(inventory: Inventory, host: Host) -> Connector:
-    """Return a host's connector. The connection opens at its first use.
+    """Return a connector for a host. The connection is opened on first use.
 
-    That use may raise ConnectionFailed; for namespaces without root this function raises it.
+    ConnectionFailed is normally raised on first use too, but it is raised immediately if the host
+    is a namespace and this process is not root.
     """
     if abilities(inventory).has_namespace:
         return NetnsConnector(host, inventory.namespace(host))
@@ -32,7 +34,7 @@ def connect(inventory: Inventory, host: Host) -> Connector:
 
 
 def connect_from_outside(inventory: Inventory, host: Host) -> Connector:
-    """Return a host's connector for a program that must not enter the user's own namespaces."""
+    """Return a connector that works without moving this process into the user namespace."""
     if abilities(inventory).has_namespace and os.geteuid() != 0:
         return JoiningConnector(host, inventory.namespace(host))
     return connect(inventory, host)

@@ -1,4 +1,4 @@
-"""A host's files, by the methods of an SFTP client that Fabric's `put` and `get` call."""
+"""A stand-in for the SFTP client that Fabric's `put` and `get` use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from provision.connect.contract import Connector
 
 
 class Files:
-    """Relative paths begin in `folder`. Methods raise OSError and ConnectionFailed."""
+    """SFTP-style access to a host's files.
+
+    Relative paths are resolved against `folder`. Methods raise OSError or ConnectionFailed.
+    """
 
     def __init__(self, connector: Connector, folder: str) -> None:
         self._connector, self._folder = connector, folder

@@ -1,4 +1,4 @@
-"""Work on several hosts of a cluster at once, with a connection and a thread for each."""
+"""Run work on several hosts in parallel, with one connection and one thread per host."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from provision.inventory.model import Host, Inventory
 
 T = TypeVar("T")
 
-#: The longest wait, in seconds. Python handles a Ctrl-C that comes just before a wait, or in
-#: another thread, only after the wait.
+#: The longest single wait, in seconds. If Ctrl-C arrives just before a wait, or in another thread,
+#: Python does not handle it until the wait is over.
 SIGNAL_SECONDS = 0.2
 
 
 class Hosts:
-    """The hosts of a cluster. A context manager: it closes the connections that were opened."""
+    """Connections to a cluster's hosts. Use it as a context manager to close them on exit."""
 
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
@@ -38,26 +38,27 @@ class Hosts:
         return {host.name: connect(self.inventory, host) for host in self.inventory.hosts}
 
     def close(self) -> None:
-        """Close all connections, which ends the commands that run through them."""
+        """Close all connections, killing any commands that are still running."""
         for connector in self._connectors.values():
             connector.close()
 
     def connector(self, host: Host) -> Connector:
-        """Return a host's connector, as root. It opens at its first use."""
+        """Return the connector for a host. The connection is opened on first use."""
         connectors = getattr(self._of_thread, "connectors", self._connectors)
         return connectors[host.name]  # type: ignore[no-any-return]
 
     def call(self, host: Host, request: Request[T], **options: Any) -> T:
-        """Have a host's agent run a request. Raises AgentError and ConnectorError."""
+        """Send a request to a host's agent. Raises AgentError or ConnectorError."""
         return agent.call(self.connector(host), self.inventory.folder(host), request, **options)
 
     def each(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
     ) -> dict[str, T | Exception]:
-        """Call `work(host)` for these hosts, or all; return results or exceptions by name.
+        """Call `work(host)` in parallel for the given hosts, or for all hosts by default.
 
-        They are in the hosts' order. A host that fails stops no other. Ctrl-C ends all connections
-        and is raised again: no host begins another command, and cleanup code then gets new
+        Return a dict, in host order, that maps each host name to its result or exception. A failure
+        on one host does not affect the others. On Ctrl-C, all connections are closed so that no
+        further commands start, and the interrupt is re-raised. Cleanup code then gets fresh
         connections.
         """
         selected = list(self.inventory.hosts if hosts is None else hosts)
@@ -87,14 +88,14 @@ class Hosts:
 
 
 def divided(results: Mapping[str, T | Exception]) -> tuple[dict[str, T], dict[str, Exception]]:
-    """Return the results of the hosts that have one, and the exceptions of the others, by name."""
+    """Split per-host results into two dicts: successes and exceptions."""
     failed = {name: result for name, result in results.items() if isinstance(result, Exception)}
     good = {name: r for name, r in results.items() if not isinstance(r, Exception)}
     return good, failed
 
 
 def results_or_raise(results: Mapping[str, T | Exception]) -> dict[str, T]:
-    """Return the results of all hosts. Raises the first exception among them."""
+    """Return the per-host results, or raise the first exception if any host failed."""
     values: dict[str, T] = {}
     for name, result in results.items():
         if isinstance(result, Exception):

@@ -1,4 +1,4 @@
-"""Reach a host that is a folder and plain processes on this machine, with an address in 127/8."""
+"""The connector for hosts that run as plain local processes on loopback addresses."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ class LoopbackConnector(Connector):
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=stderr,
-            # The script exports ENVIRONMENT: a host must not get the controller's variables.
+            # Don't leak the controller's environment. The script exports ENVIRONMENT itself.
             env={"HOME": os.path.expanduser("~") if os.geteuid() else "/root"},
             cwd="/",
-            start_new_session=True,  # a process group of its own, which is killed as a whole
+            start_new_session=True,  # so that the whole process group can be killed
         )
         self._running.add(process)
         return process
@@ -48,10 +48,10 @@ class LoopbackConnector(Connector):
         if stdin is None:
             process = self._start(script, subprocess.DEVNULL, subprocess.PIPE, outside)
         else:
-            with unnamed_file(stdin) as source:  # a pipe would pass it in pieces of 4 KB
+            with unnamed_file(stdin) as source:  # a pipe would transfer only 4 KB at a time
                 process = self._start(script, source.fileno(), subprocess.PIPE, outside)
         try:
-            self._require_not_ended()  # `end` may have been called meanwhile
+            self._require_not_ended()  # another thread may have called `end`
             stdout, stderr = process.communicate(timeout=timeout)
         except subprocess.TimeoutExpired:
             kill(process)
@@ -77,10 +77,10 @@ class LoopbackConnector(Connector):
 
     @contextlib.contextmanager
     def connected(self, server: socket.socket) -> Iterator[None]:
-        """Have ``close`` end this connection to a process of the host as well."""
+        """Track a socket during the block, so that ``close`` shuts it down too."""
         self._sockets.add(server)
         try:
-            self._require_not_ended()  # `end` may have been called meanwhile
+            self._require_not_ended()  # another thread may have called `end`
             yield
         finally:
             self._sockets.discard(server)
@@ -92,6 +92,6 @@ class LoopbackConnector(Connector):
                 server.shutdown(socket.SHUT_RDWR)
         for process in list(self._running):
             if process.returncode is None:
-                # The thread that started it waits in communicate(), and reaps it.
+                # The thread that started the process is in communicate() and will reap it.
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)

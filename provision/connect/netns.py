@@ -1,7 +1,7 @@
-"""Reach a host that is a network namespace on this machine.
+"""Connectors for hosts that are local network namespaces.
 
-Commands enter it by `nsenter --net`. `ip netns exec` would also make a mount namespace with a new
-/sys, which has no control groups.
+Commands enter the namespace with `nsenter --net`. We avoid `ip netns exec` because it also mounts a
+fresh /sys, which hides the cgroups.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from provision.reporting.output import sudo_command
 
 NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
-#: Runs its arguments in the user's own namespaces.
+#: Python code that joins the user's namespaces and then executes its arguments.
 JOIN = (
     f"import os, sys; sys.path.insert(0, {str(Path(__file__).parents[2])!r});"
     " from provision import own_namespaces; own_namespaces.enter();"
@@ -28,7 +28,7 @@ JOIN = (
 
 
 def enter(namespace: Path) -> None:
-    """Move this thread into a network namespace, named by a file. Raises OSError."""
+    """Move this thread into the network namespace at the given path. Raises OSError."""
     file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
         if LIBC.setns(file, CLONE_NEWNET) != 0:
@@ -61,7 +61,7 @@ class NetnsConnector(LoopbackConnector):
 
 
 class JoiningConnector(LoopbackConnector):
-    """Reaches an ordinary user's host from outside the user's namespaces: commands join them."""
+    """A connector for rootless hosts that joins the user's namespaces for each command."""
 
     has_firewall = has_namespace = True
 

@@ -1,8 +1,8 @@
-"""Place a cluster's hosts on this machine: in network namespaces, or as plain processes.
+"""Decide whether local hosts run in network namespaces or as plain processes.
 
-A cluster keeps its kind until it is destroyed. A new one with `connection = "auto"` gets namespaces
-if a trial of them works. Plain processes get addresses in 127/8 that follow from the user and the
-cluster's folder, so clusters run side by side.
+An existing cluster keeps its connection type until it is destroyed. A new cluster with `connection
+= "auto"` uses namespaces if they work on this machine. Plain processes get loopback addresses
+derived from the user ID and the cluster directory, so several clusters can run side by side.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from provision.inventory.model import Inventory
 from provision.inventory.schema import DEFAULT_DATA
 from provision.reporting.exit_codes import UsageError
 
-#: The file that marks a folder as made by provision: without it, destroy removes nothing. That of
-#: a cluster of plain processes contains the word LOOPBACK.
+#: The marker file in directories that provisioning created. `destroy` leaves unmarked directories
+#: alone. For a plain-process cluster, the file contains LOOPBACK.
 MARK = ".faultline"
 NETNS, LOOPBACK = "netns", "loopback"
 KINDS = {NETNS: "network namespaces", LOOPBACK: "plain processes"}
-#: Capabilities by bit: those that hosts in namespaces need, and those for users of their own.
+#: The capabilities needed to create namespaces and to switch users, by bit number.
 FOR_NAMESPACES = {12: "NET_ADMIN", 19: "SYS_PTRACE", 21: "SYS_ADMIN"}
 FOR_USERS = {0: "CHOWN", 1: "DAC_OVERRIDE", 3: "FOWNER", 5: "KILL", 6: "SETGID", 7: "SETUID"}
-#: The remedy for all that plain processes cannot do.
+#: The hint to show when a feature is unavailable with plain processes.
 REMEDY = 'Use hosts in network namespaces or over SSH (see "What works where" in docs/hosts.md).'
 
 
 def placed(inventory: Inventory) -> Inventory:
-    """Return the inventory with the kind, addresses and folder that its hosts have here.
+    """Resolve the inventory's connection type, addresses and data directory for this machine.
 
     Raises UsageError.
     """
@@ -66,7 +66,7 @@ def placed(inventory: Inventory) -> Inventory:
 
 
 def obstacle() -> str:
-    """Return why this user cannot have hosts in namespaces here; "" if a trial of them works."""
+    """Return the reason why this user cannot use network namespaces, or "" if they work."""
     if os.geteuid() == 0 and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
     may_install = os.geteuid() == 0 and not own_namespaces.is_only_user()
@@ -76,14 +76,14 @@ def obstacle() -> str:
 
 
 def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
-    """Return the capabilities that this process lacks, as root may in a container."""
+    """Return the required capabilities that are missing. In a container, root may lack some."""
     status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
     effective = int(status["CapEff"], 16)
     return [name for bit, name in needed.items() if not effective >> bit & 1]
 
 
 def note(inventory: Inventory) -> str:
-    """Return a line that says that hosts are plain processes, and why; "" for other hosts."""
+    """Return a note explaining that hosts run as plain processes, or "" if they do not."""
     if abilities(inventory).has_firewall:
         return ""
     text = f"Hosts are plain processes on {inventory.cluster.subnet}"
@@ -93,7 +93,11 @@ def note(inventory: Inventory) -> str:
 
 
 def astray(inventory: Inventory, text: str) -> str:
-    """Return a reason if the text names an address that a host has only in the inventory, or ""."""
+    """Return an error message if `text` contains a remapped host address, or "" otherwise.
+
+    Plain-process hosts use loopback addresses, so traffic to the addresses written in the inventory
+    would leave this machine.
+    """
     named = re.findall(r"\d+(?:\.\d+){3}", text)
     for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
         if address in named:
@@ -105,7 +109,7 @@ def astray(inventory: Inventory, text: str) -> str:
 
 
 def _folders() -> list[str]:
-    """Return the folders that may hold this user's plain processes, the best first."""
+    """Return candidate data directories for plain-process hosts, in order of preference."""
     if os.geteuid() == 0 and os.access(os.path.dirname(DEFAULT_DATA), os.W_OK):
         return [DEFAULT_DATA]
     shared = f"{os.path.realpath('/var/tmp')}/faultline-{os.geteuid()}"  # noqa: S108
@@ -113,7 +117,10 @@ def _folders() -> list[str]:
 
 
 def _existing(name: str) -> tuple[str, str]:
-    """Return the kind of this user's cluster of that name, and the folder of plain processes."""
+    """Look up an existing cluster and return its connection type and data directory.
+
+    The directory is only set for plain processes. Both are "" if the cluster does not exist.
+    """
     for data in filter(_is_ours, _folders()):
         with suppress(OSError):
             if LOOPBACK in Path(data, name, MARK).read_text():
@@ -123,7 +130,7 @@ def _existing(name: str) -> tuple[str, str]:
 
 
 def _new_folder(inventory: Inventory) -> str:
-    """Return the first folder that this user can make, and whose path hosts' files can contain."""
+    """Choose a writable data directory whose path is safe for sockets and config files."""
     longest = max(len(host.name) for host in inventory.hosts)
     for data in _folders():
         socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"
@@ -140,7 +147,7 @@ def _new_folder(inventory: Inventory) -> str:
 
 
 def _is_ours(data: str) -> bool:
-    """Return False if another user has made this folder, whose programs we would run."""
+    """Return False if another user owns the directory and could plant programs in it."""
     try:
         status = os.lstat(data)
     except OSError:
@@ -153,7 +160,7 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
     if not written.is_loopback:
         size = min(max(256, written.num_addresses), 1 << 22)
         seed = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
-        # Not the first block, with 127.0.0.1, nor the last.
+        # Skip the first block, which contains 127.0.0.1, and the last one.
         first = IPv4Address("127.0.0.0") + size * (1 + seed % ((1 << 24) // size - 2))
         subnet = IPv4Network((first, max(10, written.prefixlen)))
     moved = [

@@ -1,4 +1,4 @@
-"""A script on a host whose input and output pass while it runs."""
+"""Run a script on a host with streaming input and output."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from typing import IO, cast
 
 from provision.connect.contract import Connector, script
 
-# GUARD leads a session of its own on the host, and is one line that any login shell accepts.
+# GUARD wraps the script in a new session on the host. It is a single line so that any login shell
+# accepts it.
 #
-# Input: lines of escaped bytes. The first is the script, the others are its input, which an empty
-# line ends. So the end of GUARD's own input means that the controller has given up or died: GUARD
-# then kills the session. The two `cat` keep GUARD alive while a child has the script's output open.
+# Its input consists of lines of escaped bytes. The first line is the script, and the rest are the
+# script's input, terminated by an empty line. EOF therefore means that the controller disconnected
+# or died, in which case GUARD kills the session. The two `cat` processes keep GUARD alive for as
+# long as any child has the script's output open.
 GUARD = (
     'read -r line || exit 137; printf -v script %b "$line"; set -o pipefail; exec 3<&0;'
     ' exec < <(exec <&3 2>/dev/null; trap "" PIPE;'
@@ -25,7 +27,7 @@ GUARD = (
 
 
 class Session:
-    """A running script, as root. It ends with `kill` or with this program."""
+    """A script running as root on a host. It is killed if this process exits."""
 
     def __init__(self, connector: Connector, command: str) -> None:
         self._process = subprocess.Popen(
@@ -41,16 +43,16 @@ class Session:
         self.send(os.fsencode(script(command, None)))
 
     def exit_code(self) -> int | None:
-        """Return None while the script runs, and 255 if an SSH connection was lost."""
+        """Return the exit code, or None if still running. A lost SSH connection gives 255."""
         return self._process.poll()
 
     def send(self, data: bytes) -> None:
-        """Pass input to the script; b"" ends its input."""
-        with suppress(OSError, ValueError):  # it has ended, or was killed
+        """Write to the script's stdin. Pass b"" to close it."""
+        with suppress(OSError, ValueError):  # the script has exited or was killed
             self._stdin.write(b"".join(b"\\x%02x" % byte for byte in data) + b"\n")
 
     def kill(self) -> None:
-        """Kill the script and its children. Those of a script that has ended stay."""
+        """Kill the script and its children. If it has already exited, its children survive."""
         if self._process.poll() is None:
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)

@@ -1,7 +1,7 @@
-"""Reach a host by SSH, through OpenSSH's own program, so that ssh_config applies.
+"""The connector for SSH hosts. It uses the OpenSSH client, so ssh_config applies.
 
-One connection stays open, through which all commands go. Commands run as root: after a login as
-another user, by `sudo -n`.
+All commands share one multiplexed connection. They run as root, through `sudo -n` if the login user
+is not root.
 """
 
 from __future__ import annotations
@@ -43,40 +43,40 @@ OPTIONS = {
     "RequestTTY": "no",
     "RemoteCommand": "none",
     "PermitLocalCommand": "no",
-    "ControlPersist": "no",  # else the connection, and its commands, would outlive this process
-    "IgnoreUnknown": "*",  # older versions lack the next four; `target` finds mistakes
+    "ControlPersist": "no",  # or the connection and its commands would outlive this process
+    "IgnoreUnknown": "*",  # Older clients lack the next four options. `target` still catches typos.
     "ForkAfterAuthentication": "no",
     "SessionType": "default",
     "StdinNull": "no",
     "ChannelTimeout": "none",
     "LogLevel": "DEBUG1",  # shows the fingerprint of an unknown key
 }
-#: The number of log lines that are kept, and the beginnings of lines that messages leave out.
+#: How many log lines to keep, and the prefixes of lines to omit from error messages.
 LOG_LINES = 200
 NOISE = ("debug", "OpenSSH_", "@")
 
-# FIRST is the command of the open connection. It prints the system's name if that cannot be a host,
-# as GUARD needs bash, and the hosts' wheels need glibc. Then it returns its input.
+# FIRST runs on the master connection. It prints the OS name if the host is unsupported (GUARD needs
+# bash, and our wheels need glibc), and then echoes its input.
 UNFIT = "faultline-unfit"
 FIRST = (
     "if command -v bash >/dev/null; then case $(ldd --version 2>&1) in *musl*) false;; esac;"
     f" else false; fi || echo {UNFIT} $(grep ^PRETTY_NAME= /etc/os-release); exec cat"
 )
 
-# GUARD is the command that ssh runs on the host. Any login shell must accept it, so it is one line,
-# without a single quote or an exclamation mark (tcsh). It leads a session of its own.
+# GUARD wraps every command in a new session on the host. To work in any login shell, including
+# tcsh, it is a single line with no single quotes or exclamation marks.
 #
-# Input: a line with a mark, the lengths of a script and of that script's input, and a time limit;
-# then the script and its input, with a newline after each.
+# Its input starts with a header line containing a marker, the script's length, the length of the
+# script's input and a timeout. The script and its input follow, each terminated by a newline.
 #
-# Output: the mark, on standard output and standard error, before the script's own output: a login
-# shell or sudo may have printed something earlier. At the end standard error has the mark again,
-# with the exit code; without these the connection was lost.
+# It first prints the marker to stdout and stderr, to separate the script's output from anything
+# that the login shell or sudo printed. When the script exits, it prints the marker and the exit
+# code to stderr. If that line is missing, the connection was lost.
 #
-# sshd does not kill the commands of a client that has vanished. So GUARD kills the session when its
-# standard input ends before the script does, and a script whose own input was cut short never sees
-# the end of it. While a script leaves its input unread, GUARD cannot notice that end: this lasts no
-# longer than the command's time limit.
+# sshd does not kill commands when their client disappears, so GUARD kills the session if stdin
+# closes before the script finishes. A script therefore never mistakes truncated input for a normal
+# EOF. GUARD cannot detect a disconnect while the script has unread input, but the command's timeout
+# limits that delay.
 GUARD = (
     "exec 3<&0 </dev/null; read -r mark length input limit <&3 || exit 137;"
     " script=$(head -c $length <&3); read -r end <&3 || exit 137; echo $mark; echo $mark >&2;"
@@ -115,7 +115,7 @@ class SshConnector(Connector):
                 self._target()
                 self._connection = connection = _Connection(self.host, self._known_hosts)
                 if not connection.opened():
-                    self._require_not_ended()  # `end` may have been called meanwhile
+                    self._require_not_ended()  # another thread may have called `end`
                     reason = self._explain(connection.log())
                     self.close()
                     raise ConnectionFailed(f"{self._where()}: {reason}")
@@ -133,7 +133,7 @@ class SshConnector(Connector):
         return [*connection.through, command]
 
     def _explain(self, log: str) -> str:
-        """Return the reason why there is no connection, and what to do."""
+        """Turn the log of a failed connection into an error message with advice."""
         lines = (line.strip() for line in log.splitlines() if not line.startswith(NOISE))
         message = "\n".join(lines).strip()[-2 * OUTPUT_CHARACTERS :]
         if "Host key verification failed" in message:
@@ -228,7 +228,7 @@ class SshConnector(Connector):
         return stderr, int(code.split(maxsplit=1)[0])
 
     def _login_error(self, output: bytes, code: int) -> ConnectionFailed:
-        """Return the error of a login that ran no command; `output` is what was printed instead."""
+        """Build the error for a session that exited before running its command."""
         self._require_not_ended()
         text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
         where, user = self._where(), self._target().user
@@ -250,10 +250,10 @@ class SshConnector(Connector):
 
 
 class _Connection:
-    """An `ssh` process in the background; other `ssh` processes send their commands through it.
+    """A background SSH master connection, shared by all commands on one host.
 
-    It runs FIRST on the host, which ends when this process ends, for whatever reason. Ctrl-C does
-    not reach it.
+    It runs FIRST on the host, which exits when this process does, even after a crash. It does not
+    receive Ctrl-C.
     """
 
     def __init__(self, host: Host, known_hosts: Path) -> None:
@@ -276,13 +276,13 @@ class _Connection:
         self._lines: deque[bytes] = deque(maxlen=LOG_LINES)
         self._reader = Thread(target=self._read, daemon=True)
         self._reader.start()
-        #: The beginning of such a command. It fails if the connection is gone: it opens no new one.
+        #: The command prefix for using this connection. It fails rather than reconnecting.
         self.through = ["ssh", "-F", "/dev/null", socket, "-oProxyCommand=false", "host"]
-        #: The name of the host's system, if `opened` has found that it cannot be a host.
+        #: The host's OS name, if `opened` found that it is unsupported.
         self.unfit_system = ""
 
     def opened(self) -> bool:
-        """Wait until the connection takes commands; return False if it has ended instead."""
+        """Wait until the connection is ready. Return False if it closes first."""
         assert self._process.stdin  # noqa: S101 - narrows the type
         assert self._process.stdout  # noqa: S101
         mark = secrets.token_hex(16).encode()
@@ -299,11 +299,11 @@ class _Connection:
 
     def _read(self) -> None:
         assert self._process.stderr  # noqa: S101 - narrows the type
-        with suppress(ValueError):  # `close` may close it while it is read
+        with suppress(ValueError):  # `close` may close the pipe mid-read
             self._lines.extend(self._process.stderr)
 
     def log(self) -> str:
-        """Wait for the end of `ssh`, and return the last lines of its log."""
+        """Wait for `ssh` to exit, and return the last lines of its log."""
         self._reader.join()
         return b"".join(self._lines).decode("utf-8", "replace")
 
@@ -314,9 +314,9 @@ class _Connection:
 
 @contextmanager
 def _run_with_input(command: list[str], content: bytes) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a command with this standard input, which stays open until the block ends.
+    """Start a command, write `content` to its stdin, and keep stdin open during the block.
 
-    Then the command is killed here, and the end of its input ends it on the host.
+    On exit, the local process is killed. The remote side then sees EOF and stops too.
     """
     read, write = os.pipe()
     try:
@@ -341,20 +341,20 @@ def _run_with_input(command: list[str], content: bytes) -> Iterator[subprocess.P
 
 def _send(pipe: int, content: bytes) -> None:
     rest = memoryview(content)
-    # An error means that the command ended before it read all input; its exit code says why.
+    # Writing fails if the command exits early. Its exit code reports the cause.
     with suppress(OSError):
         while rest:
             rest = rest[os.write(pipe, rest) :]
 
 
 def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> bytes:
-    """Return the standard input of GUARD."""
+    """Encode a script and its input in the format that GUARD reads."""
     encoded = script.encode(errors="surrogateescape")
     header = f"{mark} {len(encoded)} {len(content)} {timeout or 0}\n"
     return header.encode() + encoded + b"\n" + content + b"\n"
 
 
 def _after(mark: str, output: bytes) -> bytes | None:
-    """Return the output after the mark's line; None without that line."""
+    """Return the output that follows the marker line, or None if there is no marker."""
     _, separator, rest = output.partition(f"{mark}\n".encode())
     return rest if separator else None

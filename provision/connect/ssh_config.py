@@ -1,4 +1,4 @@
-"""SSH settings of a host: from the inventory, else from ssh_config."""
+"""Resolve a host's SSH settings from the inventory, falling back to ssh_config."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ GLOBAL_KNOWN_HOSTS = (Path("/etc/ssh/ssh_known_hosts"), Path("/etc/ssh/ssh_known
 
 
 def config() -> str:
-    """Return an ssh_config with the files that `ssh` itself reads, and root as the default user."""
+    """Return an ssh_config that includes the standard files and makes root the default user."""
     home = Path.home()
     return f"Include {home}/.ssh/config\nInclude /etc/ssh/ssh_config\nMatch all\nUser root\n"
 
@@ -32,9 +32,9 @@ def options(host: Host) -> list[str]:
 
 
 def revoked_keys(known_hosts: Path) -> str:
-    """Return the lines of the known_hosts files that revoke a key, for every host and port.
+    """Return the @revoked entries from known_hosts, rewritten to match every host and port.
 
-    ssh refuses a revoked key only under the names on its line, which lack other ports.
+    Otherwise, ssh would reject a revoked key only for the host names and ports listed with it.
     """
     lines = [
         line.split(maxsplit=2)
@@ -56,9 +56,8 @@ class Target:
 
 @lru_cache(maxsize=256)
 def target(host: Host) -> Target:
-    """Resolve a host's SSH settings. Raises ValueError, with OpenSSH's message, for invalid
-    ones."""
-    # With ForkAfterAuthentication ssh demands a command, though it runs none here.
+    """Resolve a host's SSH settings. Raises ValueError if OpenSSH rejects them."""
+    # ForkAfterAuthentication requires a command, even though -G never runs it.
     words = [*options(host), "-oRemoteCommand=none", "--", host.ssh_address, "true"]
     done = subprocess.run(
         ["ssh", "-G", "-F", "/dev/stdin", *words],

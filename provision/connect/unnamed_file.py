@@ -1,4 +1,4 @@
-"""Files without a name, for the input and output of commands."""
+"""Anonymous temporary files for command input and output."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import BinaryIO
 
 
 def unnamed_file(content: bytes = b"") -> BinaryIO:
-    """Return a file with this content, at its beginning. The caller closes it.
+    """Return a temporary file containing `content`, ready to read. The caller must close it.
 
-    It is in memory, unless Python (conda-forge's) or the kernel lacks memfd_create.
+    The file is kept in memory if memfd_create is available. Some kernels and Python builds, such as
+    conda-forge's, do not provide it.
     """
     file: BinaryIO
     try:

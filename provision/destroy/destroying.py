@@ -1,9 +1,9 @@
-"""`fab destroy`: remove what provision made, and nothing else.
+"""`fab destroy`: remove what provisioning created, and nothing else.
 
-It also works after an unfinished provision, and may be repeated. On each host it ends the processes
-of the data folder, then removes its unit, disk and folder. With the last host of a cluster on a
-machine it also removes the Python environments and the users that carry the cluster's comment.
-Packages stay.
+It is idempotent and also works on partially provisioned hosts. On each host, it stops the processes
+and then removes the systemd unit, disk and data directory. When a cluster's last host on a machine
+is removed, so are the cluster's Python environments and system users. System packages stay
+installed.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ from provision.report import Reporter, StepCounts
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import sentence
 
-#: Time limits in seconds; removing a host with thousands of jobs takes minutes on a busy machine.
+#: Timeouts in seconds. Removing a host with thousands of jobs can take minutes on a busy machine.
 ROSTER_SECONDS, STEP_SECONDS = 60, 600
 
 
 class NotRemoved(CommandError):
-    """Part of a host could not be removed; the message says which, why, and what to do."""
+    """Part of a host could not be removed."""
 
     kind = "destroy"
 
 
 def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, StepCounts]:
-    """Remove `hosts`; return counts by host. A host's failures are in its tally and stop no other.
+    """Remove `hosts` and return the step counts for each. One failure does not stop the rest.
 
-    If `hosts` are all hosts of the inventory, orphans are removed too, because the rosters that
-    list them go with the last host. Raises ProvisionError when another run is at work.
+    Destroying every host in the inventory also removes any orphaned hosts, because no record of
+    them would remain. Raises ProvisionError if another provision or destroy is running.
     """
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory) if len(hosts) == len(inventory.hosts) else []
@@ -53,7 +53,7 @@ def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict
 
 
 def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, StepCounts]:
-    """Remove the cluster's hosts that the inventory does not list; otherwise as `destroy`."""
+    """Like `destroy`, but remove only the hosts that are no longer in the inventory."""
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory)
         if not orphans:
@@ -65,7 +65,7 @@ def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, StepC
 
 
 def _orphans(inventory: Inventory) -> list[Host]:
-    """Return the orphans on the rosters of the hosts that answer."""
+    """Find orphaned hosts by reading the roster on each reachable host."""
     with Hosts(inventory) as cluster:
 
         def read(host: Host) -> str:
@@ -82,7 +82,7 @@ def _orphans(inventory: Inventory) -> list[Host]:
 
 
 def _update_rosters(inventory: Inventory, names: bytes) -> None:
-    """Rewrite the roster on each host that has one. An unreachable host gets it at `provision`."""
+    """Update each host's roster. Unreachable hosts are updated by the next `fab provision`."""
     with Hosts(inventory) as cluster:
 
         def write(host: Host) -> None:
@@ -103,7 +103,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
 
         def work(host: Host) -> None:
             name, connector = host.name, cluster.connector(host)
-            outside = connector.lacks_network  # its folder may still exist
+            outside = connector.lacks_network  # the data directory may still exist
             users = [inventory.worker_user, inventory.redis_user]
             fill = removal.values(inventory, host)
 
@@ -133,8 +133,8 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
                     "heal active faults", removal.END_FAULTS.format(end_faults=heal, **fill), source
                 )
             except NotRemoved:
-                # On this machine the next steps end the faults too: cuts go with the namespace or
-                # the folder, and limits go with their processes and control groups.
+                # On local hosts, the remaining steps heal the faults anyway. Partitions disappear
+                # with the namespace or directory, and limits with the processes and cgroups.
                 if not connector.is_local:
                     raise
             step("remove the systemd unit", removal.UNIT.format(**fill))

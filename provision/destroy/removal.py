@@ -1,7 +1,7 @@
-"""Shell scripts that `destroy` runs on a host, in order, to remove what provision made there.
+"""The shell scripts that `fab destroy` runs on each host.
 
-Each script prints a line that begins with CHANGED for each thing it removed. If anything remains,
-it prints a reason on standard error and exits with a code other than 0.
+Each script prints a line starting with CHANGED for every item it removes. On failure, it prints the
+reason to stderr and exits with a nonzero code.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ REQUIRE_OURS = """
 {ours}
 if [ -e {folder} ] && ! ours {folder}; then echo '{folder} {not_ours}' >&2; exit 1; fi
 """
-# Faults end first, with their timers: they may have changed things outside the folder. The folder
-# has their records, which say how to end them, so it stays until all have ended.
+# Heal faults and stop their timers first, because faults can change state outside the data
+# directory. The directory holds the records needed to undo them, so it must be kept until then.
 END_FAULTS = """
 records=$(ls {folder}/run/faults/*.json 2>/dev/null) || exit 0
 {end_faults} >/dev/null && exit 0
 echo "If this persists, undo the faults manually and delete their records:" $records >&2; exit 1
 """
-# An environment without the module is incomplete, and has made no groups.
+# If the module is missing, the environment is incomplete and cannot have created any cgroups.
 GROUPS = """
 if {folder}/env/bin/python -I -c 'import cgroups' 2>/dev/null; then
     groups=$({folder}/env/bin/python -I -m cgroups remove {cluster}/{host}) || exit 1
@@ -50,7 +50,7 @@ if [ -e $unit ] && grep -qF {folder}/ $unit; then
     echo '{changed}{unit}'
 fi
 """
-# A folder's mark is removed last, so that a half removed folder is still recognised as ours.
+# Remove the marker file last, so that a partly deleted directory is still recognized as ours.
 FOLDERS = """
 set -e
 {ours}
@@ -74,12 +74,12 @@ for user in {users}; do
         echo "{changed}user $user"
     fi
 done
-# A killed installation of packages leaves this file, which keeps services from starting.
+# An interrupted package install leaves this file behind, and it keeps services from starting.
 if [ -w /usr/sbin ] && grep -qs faultline /usr/sbin/policy-rc.d; then
     rm -f /usr/sbin/policy-rc.d
     echo '{changed}/usr/sbin/policy-rc.d'
 fi
-# Remove the folder of all clusters only if it has our mark and nothing else.
+# Remove the base directory only if it contains nothing but our marker file.
 if [ -e {base}/{mark} ] && [ "$(ls -A {base})" = {mark} ]; then
     rm {base}/{mark}
     rmdir {base}

@@ -1,7 +1,7 @@
-"""`fab doctor`: check this machine and the hosts, and list what earlier runs left on them.
+"""`fab doctor`: check this machine and the hosts, and list leftovers from earlier runs.
 
-A check yields findings; one that is not ok says how to correct it. Kernel features are tested in
-scratch namespaces, which are removed again, and not derived from version numbers.
+Each check yields findings, and every warning or problem comes with a suggested fix. Kernel features
+are tested in temporary namespaces rather than inferred from version numbers.
 """
 
 from __future__ import annotations
@@ -42,14 +42,14 @@ from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
-FREE_BYTES = 2 << 30  # below this much free space doctor warns
+FREE_BYTES = 2 << 30  # warn if there is less free space than this
 HOST_SECONDS = 60
 TRY_AGAIN = "Fix the problem and run `fab doctor` again."
 
 
 @dataclass(frozen=True)
 class Finding:
-    """`level` is ok, warning or problem; `fix` says what to do about the latter two."""
+    """The result of one check. `level` is "ok", "warning" or "problem", and `fix` is a hint."""
 
     level: str
     subject: str
@@ -58,7 +58,7 @@ class Finding:
 
 
 def examine(inventory: Inventory) -> Iterator[Finding]:
-    """Yield all findings about this machine, and about the hosts if these are other machines."""
+    """Check this machine and any remote hosts, and yield the findings."""
     yield from _python(sys.version_info[:3])
     yield from _compiled_kernel()
     sees_faults = not abilities(inventory).has_namespace or os.geteuid() == 0
@@ -76,7 +76,7 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
 
 
 def _this_machine(inventory: Inventory) -> Iterator[Finding]:
-    """Yield findings about what this machine needs for its hosts."""
+    """Check that this machine can run local hosts."""
     has_namespace, data = abilities(inventory).has_namespace, inventory.hosts[0].data
     yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _programs(inventory, _run_here)
@@ -92,7 +92,7 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
 
 
 def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
-    """Return findings about a host behind SSH, and about other clusters' folders on it."""
+    """Check an SSH host, and report any data directories that belong to other clusters."""
     host = connector.host
 
     def run(command: str) -> tuple[int, str]:
@@ -118,9 +118,9 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
 def _on_hosts(
     inventory: Inventory, examination: Callable[[Inventory, Connector], list[Finding]]
 ) -> Iterator[Finding]:
-    """Yield the findings of all hosts, with the hosts' names.
+    """Run `examination` on every host and yield the findings, prefixed with the host name.
 
-    A host that does not answer is a finding too.
+    An unreachable host is reported as a problem.
     """
     with Hosts(inventory) as hosts:
         results = hosts.each(lambda host: examination(inventory, hosts.connector(host)))
@@ -136,7 +136,7 @@ def _on_hosts(
 
 
 def _run_here(command: str) -> tuple[int, str]:
-    """Run a shell command; return its exit code, and its output, or standard error if it failed."""
+    """Run a local shell command. Return its exit code and stdout, or stderr if it failed."""
     done = subprocess.run(
         ["sh", "-c", command], capture_output=True, text=True, check=False, env=ENVIRONMENT
     )
@@ -155,7 +155,7 @@ def _try(
 
 
 def _space(folder: str) -> str:
-    """Return a shell command that prints the free bytes for a folder, which may not exist yet."""
+    """Return a shell command that prints the bytes available at a path, which need not exist."""
     return (
         f"p={folder}; until [ -e $p ]; do p=$(dirname $p); done;"
         " df --output=avail -B1 $p | tail -n 1"
@@ -191,7 +191,7 @@ def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
 
 
 def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> Iterator[Finding]:
-    """Yield findings about the programs that a host needs, except a Python that is there."""
+    """Check that the required programs are installed. Python is reported only if missing."""
     gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
     facts = Facts(**gathered)
     if inventory.cluster.counting or facts.server_problems:
@@ -251,7 +251,7 @@ def _cgroups() -> Iterator[Finding]:
 
 
 def _leftovers(inventory: Inventory) -> Iterator[Finding]:
-    """Yield what other clusters, or earlier versions of this one, have on this machine."""
+    """Report local resources that belong to other clusters or to this cluster's former hosts."""
     running, found = leftovers(inventory)
     if running:
         text = f"{', '.join(running)}: running and possibly in use"
@@ -261,10 +261,10 @@ def _leftovers(inventory: Inventory) -> Iterator[Finding]:
 
 
 def _faults(inventory: Inventory) -> Iterator[Finding]:
-    """Yield the faults in force, stale ones, whose timer is gone, and hosts that do not answer."""
+    """Report active faults, faults whose timer has died, and hosts that cannot be checked."""
 
     def list_faults(host: Host) -> list[ActiveFault]:
-        # A reboot removes the namespace of a host, but not the records of its faults.
+        # A reboot removes a host's namespace, but not its fault records.
         with agent.unless_unprovisioned():
             return hosts.call(host, ListFaults(), outside=True)
         return []

@@ -1,7 +1,7 @@
-"""Find what faultline left on this machine outside the current inventory.
+"""Find faultline resources on this machine that are not part of the current inventory.
 
-A leftover may belong to another cluster that is in use, so nothing is removed here: each comes with
-the command that removes it.
+They may belong to another cluster that is still in use, so this module only suggests cleanup
+commands and never runs them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from provision.host.layout import user_comment
 from provision.inventory.model import Inventory
 from provision.inventory.schema import DEFAULT_DATA
 
-#: Number of a cluster's leftovers that are named.
+#: The maximum number of leftovers to list per cluster.
 SHOWN = 3
 
 
@@ -32,7 +32,7 @@ class Leftover:
 
 @dataclass(frozen=True)
 class _Item:
-    """Something of a cluster, with its processes, and the command that removes it alone."""
+    """A namespace, directory or user, with its processes and the command that removes it."""
 
     cluster: str
     text: str
@@ -41,10 +41,10 @@ class _Item:
 
 
 def leftovers(inventory: Inventory) -> tuple[list[str], list[Leftover]]:
-    """Find namespaces, data folders and users outside the inventory.
+    """Find namespaces, data directories and users that are not in the inventory.
 
-    Return the other clusters that have processes, because somebody may use them, and a leftover for
-    each of the rest.
+    Return the names of other clusters that are still running, and one Leftover for each remaining
+    cluster.
     """
     by_cluster: dict[str, list[_Item]] = {}
     for item in _items(inventory):
@@ -92,7 +92,7 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
             unmount = f"umount {folder}/disk; " if os.path.ismount(folder / "disk") else ""
             yield _Item(owner, f"data directory {folder}", pids, f"{unmount}rm -r {folder}")
     comment = user_comment("")
-    # Where root is the only user, clusters have no users, and others' processes are not in sight.
+    # Single-user clusters create no system users and cannot see other users' processes.
     for user in pwd.getpwall() if inventory.redis_user != "root" else ():
         owner = user.pw_gecos.removeprefix(comment)
         if user.pw_gecos.startswith(comment) and owner != inventory.cluster.name:
@@ -101,13 +101,13 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
 
 
 def _host_folders(base: Path) -> list[Path]:
-    """Return the folders <base>/<cluster>/<host> of all clusters."""
+    """Return every <base>/<cluster>/<host> directory."""
     hosts = [host for cluster in _folders(base) for host in _folders(cluster)]
     return [host for host in hosts if host.name != "env"]
 
 
 def _folders(path: Path) -> list[Path]:
-    """Return the folders inside; none if the path is missing or its owner is just removing it."""
+    """List the subdirectories of `path`, or return [] if it does not exist."""
     try:
         return [inner for inner in sorted(path.iterdir()) if inner.is_dir()]
     except (FileNotFoundError, NotADirectoryError):
@@ -115,12 +115,12 @@ def _folders(path: Path) -> list[Path]:
 
 
 def _processes() -> list[tuple[int, int, str]]:
-    """Return the id, the user's id and the working directory of each process."""
+    """Return the PID, UID and working directory of each process."""
     found = []
     for pid in all_pids():
-        with suppress(OSError):  # it ended
+        with suppress(OSError):  # the process exited
             user, directory = os.stat(f"/proc/{pid}").st_uid, ""
-            with suppress(PermissionError):  # it belongs to somebody else
+            with suppress(PermissionError):  # the process belongs to another user
                 directory = os.readlink(f"/proc/{pid}/cwd")
             found.append((pid, user, directory))
     return found

@@ -1,4 +1,4 @@
-"""The findings of `fab doctor` on one screen: problems, then warnings, then what works."""
+"""Summarize the findings of `fab doctor`: problems first, then warnings, then passed checks."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Checks that try what a host supports: shell commands for root, which leave nothing behind.
+"""Shell commands that probe which features a host supports.
 
-Features that partitions need are tried in an unnamed network namespace, which ends with its
-command.
+They run as root and leave nothing behind. Partition features are probed in an anonymous network
+namespace, which disappears when the command exits.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ DELAY_REMEDY = "Try `modprobe sch_netem` or `modprobe xt_NFQUEUE` as root on the
 
 @dataclass(frozen=True)
 class CapabilityCheck:
-    """`command` fails if the host lacks a feature; `needed` if more than a few faults use it."""
+    """A shell command that fails if the host does not support a feature.
+
+    A failure is reported as a problem if `needed` is true, and as a warning otherwise.
+    """
 
     subject: str
     command: str
@@ -71,7 +74,7 @@ CGROUPS = CapabilityCheck(
 
 
 def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
-    """Return the check that starts a node with the inventory's server; none in other modes."""
+    """Return a check that starts a test Raft node, or [] if the cluster does not use Raft."""
     if not server_commands.is_raft(inventory):
         return []
     fix = "Use Redis 7.2 and a RedisRaft module built for it (see docs/replication.md)."
@@ -79,7 +82,7 @@ def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
 
 
 def disk_trials(inventory: Inventory) -> list[CapabilityCheck]:
-    """Return the check that mounts an image, if the inventory has `disk`."""
+    """Return a check that mounts a disk image, or [] if the inventory does not set `disk`."""
     mount = (
         "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
         " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"
@@ -90,13 +93,13 @@ def disk_trials(inventory: Inventory) -> list[CapabilityCheck]:
 
 
 def namespaces(tag: str) -> tuple[list[CapabilityCheck], str]:
-    """Return the checks for hosts as namespaces, and the command that removes what they made.
+    """Return the checks for network namespace support, and a cleanup command.
 
-    They make two namespaces with `tag` in their names.
+    The checks create two namespaces with `tag` in their names.
     """
     first, second = f"fl-doctor-{tag}a", f"fl-doctor-{tag}b"
     trials = [
-        # `ip` returns to its own network after each, as in provision/host/namespaces.py.
+        # See `create` in provision/host/namespaces.py for why this needs `unshare`.
         CapabilityCheck(
             "network namespaces",
             f"unshare --net sh -c 'ip netns add {first} && ip netns add {second}'",

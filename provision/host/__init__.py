@@ -1,1 +1,1 @@
-"""The wanted state of one host (site.py), and the steps that lead there. Runs on the controller."""
+"""A host's desired state (site.py) and the steps to reach it. Runs on the controller."""

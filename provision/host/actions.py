@@ -1,7 +1,7 @@
-"""Actions, which operations yield: run a command, write a file, or do nothing and give a reason.
+"""The actions that a provisioning operation can yield: run a command, write a file or do nothing.
 
-Actions are data, so that `--check` can print them, tests can compare them, and one runner can count
-them. `reason` is the text that people read. `notify` names the programs that must restart.
+Actions are plain data, so `--check` can print them, tests can compare them and a single runner can
+count them. `reason` is a human-readable description, and `notify` lists the programs to restart.
 """
 
 from __future__ import annotations
@@ -16,25 +16,28 @@ class NoOp:
 
 @dataclass(frozen=True)
 class Step(NoOp):
-    """A heading: the actions that follow share a line of the table on a terminal."""
+    """A heading that groups the following actions into one row of the progress table."""
 
 
 @dataclass(frozen=True)
 class Command:
-    """A shell command. `stdin` is never shown; `timeout` is in seconds; `outside` asks for the
-    network beyond the cluster."""
+    """A shell command to run on the host.
+
+    `stdin` is never displayed, and `timeout` is in seconds. Set `outside` if the command needs
+    network access beyond the cluster.
+    """
 
     reason: str
     command: str
     stdin: str | None = None
     outside: bool = False
-    timeout: float = 300  # emulated machines need minutes for what others do in seconds
+    timeout: float = 300  # generous, because emulated machines are very slow
     notify: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
 class WriteFile:
-    """A file to write. The content of a `secret` one is never shown, not even by `--diff`."""
+    """A file to write. If `secret` is set, its content is never shown, even with `--diff`."""
 
     reason: str
     path: str
@@ -50,4 +53,4 @@ Action = NoOp | Command | WriteFile
 
 
 class PreconditionError(Exception):
-    """The host's state does not allow provisioning; the message says what to do."""
+    """The host cannot be provisioned in its current state."""

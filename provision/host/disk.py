@@ -1,6 +1,6 @@
-"""The steps that give a host its own disk, `[cluster] disk`, or take it away.
+"""Provisioning steps that add or remove a host's disk image (`[cluster] disk`).
 
-provision/agent/disk.py carries them out.
+The host side is in provision/agent/disk.py.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MOVE_SECONDS = 3600
 
 
 def refusal(inventory: Inventory) -> str:
-    """Return why a cluster's hosts have no disks of their own, with the remedy; "" if they have."""
+    """Return a message explaining why per-host disks are unavailable, or "" if they work."""
     if not inventory.cluster.disk:
         return (
             'Disk faults require root and a separate disk for each host. Set disk = "2GiB" under'
@@ -40,30 +40,34 @@ def refusal(inventory: Inventory) -> str:
 
 
 def command(reason: str, inventory: Inventory, host: Host, request: Request[Any]) -> Command:
-    """These steps come before the host's own agent is installed or upgraded."""
+    """Build a command that uses the controller's agent, since the host's may not be ready yet."""
     python, folder = server_commands.python(inventory), inventory.folder(host)
     return Command(reason, *agent.with_own_copy(python, folder, request), timeout=MOVE_SECONDS)
 
 
 def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
-    """Mount an image that is there, before any step looks for the host's data; end power cuts."""
+    """Mount the host's existing disk image and heal any power cuts.
+
+    This must run before any step that reads the host's data.
+    """
     if inventory.cluster.disk and "loop" not in facts.disk:
         raise PreconditionError(
             "[cluster] disk requires loop devices, but /dev/loop-control does not exist. Run"
             " `modprobe loop`, start the container with --privileged, or remove the setting."
         )
     if "image" in facts.disk and not {"mounted", "linked"} <= facts.disk:
-        # Programs that could not start without it wait ever longer between their tries.
+        # Programs that failed to start without the disk are backing off, so reload them.
         notify = (RELOAD,) if facts.programs else ()
         mount = command("mount the disk", inventory, host, ManageDisk(step="mount"))
         yield replace(mount, notify=notify)
     cuts = [fault["id"] for fault in facts.faults if fault["keeps_down"] == ALL_PROGRAMS]
-    if cuts and facts.programs is not None:  # otherwise they end with the faults left behind
+    # Otherwise, they are healed later along with other leftover faults.
+    if cuts and facts.programs is not None:
         yield command("restore power", inventory, host, EndFaults(ids=cuts))
 
 
 def moved(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
-    """Move the host's data to a disk of the inventory's size, or off it. Programs end for that."""
+    """Stop the host's programs and move its data if `[cluster] disk` has changed."""
     size, folder = inventory.cluster.disk, inventory.folder(host)
     if {"linked", str(size)} <= facts.disk if size else "image" not in facts.disk:
         return

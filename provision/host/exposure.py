@@ -1,14 +1,14 @@
-"""Find folders on a path in which non-root users could replace something."""
+"""Find directories along a path that non-root users could tamper with."""
 
 from __future__ import annotations
 
 
 def exposed_script(folder: str, one_user: bool = False) -> str:
-    """Return a script that prints the folder, and those above it, that non-root users can change.
+    """Return a script that prints which of `folder` and its parents non-root users can modify.
 
-    In a folder with the sticky bit, such as /tmp, they cannot remove root's files. Where root is
-    the only user, the machine's root has another number: that of the owner of /. For a cluster with
-    `one_user`, who is not root, only the folder itself counts.
+    Sticky directories such as /tmp are safe, because users cannot remove root's files from them. In
+    a user namespace the real root has a different UID, so the owner of / is trusted too. If
+    `one_user` is set, only `folder` itself is checked, and it must belong to the current user.
     """
     if one_user:
         return f"find {folder} -maxdepth 0 ! -uid $(id -u) -print -o -perm /022 -print"

@@ -1,4 +1,4 @@
-"""Names on a host: paths, programs, the users' comment, the systemd unit."""
+"""Naming conventions for the paths, programs, users and systemd unit on a host."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from provision.connect.placement import MARK
 from provision.host.redis_users import USERS
 from provision.inventory.model import Host, Inventory
 
-#: The program that starts and stops extra workers, on the hosts that may have them.
+#: The program that starts and stops extra workers on hosts that allow scaling.
 SCALER = "scaler"
 
 
 def program_names(inventory: Inventory, host: Host) -> list[str]:
-    """Return the programs that always run on a host, as supervisorctl spells them."""
+    """Return the supervisorctl names of the programs that should always be running on a host."""
     own = [program.name for program in inventory.programs_of(host)]
     if not inventory.cluster.counting:
         return own
@@ -27,38 +27,38 @@ def program_names(inventory: Inventory, host: Host) -> list[str]:
 
 
 def scales(inventory: Inventory, host: Host) -> bool:
-    """Return True if the host may have extra workers, which its driver requests."""
+    """Return True if the host's driver can request extra workers."""
     workers = inventory.workers
     return host in inventory.origins and workers.max_per_host > workers.per_host
 
 
-#: Version of the files that provision writes for hosts' programs, and of the commands that
-#: controllers run there. wc/core/versions.py has the hosts' copy.
+#: The format version of the generated files and of the commands that controllers run on hosts. Keep
+#: it in sync with wc/core/versions.py.
 FORMAT = 1
 
 
 def cuts_folder(folder: str) -> str:
-    """Return the folder that lists the cuts of a host without a firewall."""
+    """Return the directory that records partitions on a host without a firewall."""
     return f"{folder}/run/cuts"
 
 
 def program_folder(folder: str, name: str) -> str:
-    """Return the folder in which one of the user's own programs starts and may write."""
+    """Return a user program's writable working directory."""
     return f"{folder}/programs/{name}"
 
 
 def start_files(folder: str, name: str) -> tuple[str, str]:
-    """Return the paths of a program's start script, and of the archive with its files."""
+    """Return the paths of a program's start script and file archive."""
     return f"{folder}/etc/{name}.sh", f"{folder}/etc/{name}.tar"
 
 
 def check_script(folder: str, name: str) -> str:
-    """Return the path of the script of a program's `ready = "run:..."`."""
+    """Return the path of the script that runs a program's `ready = "run:..."` check."""
     return f"{folder}/etc/{name}.ready.sh"
 
 
 def state_folder(folder: str, name: str) -> str:
-    """Return the folder that records which files a program got, and whether `init` is done."""
+    """Return the directory that tracks a program's installed files and whether `init` has run."""
     return f"{program_folder(folder, name)}.state"
 
 
@@ -68,7 +68,7 @@ def packages_link(folder: str, name: str) -> str:
 
 
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:
-    """Return all paths whose content, owner or mode provision controls."""
+    """Return all paths whose content, owner or mode is managed by provisioning."""
     folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
     etc = (
         *("redis.conf", "users.acl", "wc.json", "programs.conf", "supervisord.conf", ROSTER),
@@ -100,22 +100,22 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     ]
 
 
-#: A file below etc/ that lists the cluster's hosts, with those of earlier inventories until they
-#: are destroyed.
+#: The file in etc/ that lists the cluster's hosts. Hosts that were removed from the inventory stay
+#: listed until they are destroyed.
 ROSTER = "hosts.json"
 
 
-#: A file below etc/secrets/ with the credentials of object stores.
+#: The file in etc/secrets/ that holds object store credentials.
 CREDENTIALS = "credentials"
 
 
 def secret_path(folder: str, user: str) -> str:
-    """Return the path of a Redis user's password file below a host's data folder."""
+    """Return the path of a Redis user's password file in a host's data directory."""
     return f"{folder}/etc/secrets/{user}"
 
 
 def user_comment(cluster: str) -> str:
-    """Return the comment in the user database that marks a system user as the cluster's."""
+    """Return the passwd comment that marks a system user as belonging to the cluster."""
     return f"faultline cluster {cluster}"
 
 

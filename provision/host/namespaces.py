@@ -1,8 +1,9 @@
-"""Hosts as network namespaces: each has an interface eth0, joined by a veth pair to a bridge.
+"""Create and remove the network namespaces that act as local hosts.
 
-The bridge is in a namespace of its own, the switch, so the machine's own interfaces, routes and
-firewall are never touched. Every name has the cluster's in it: fl-<cluster>-<host>. Incomplete
-namespaces are repaired, and complete ones left alone.
+Each namespace is named fl-<cluster>-<host> and has an eth0 interface, connected to a bridge by a
+veth pair. The bridge lives in a separate namespace, the switch, so the machine's own interfaces,
+routes and firewall are never touched. Partly configured namespaces are repaired, and working ones
+are left alone.
 """
 
 from __future__ import annotations
@@ -24,15 +25,15 @@ from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import sentence
 
 BRIDGE = "br0"
-KILL_SECONDS = 30  # large processes end slowly on a busy machine
+KILL_SECONDS = 30  # large processes are slow to exit on a busy machine
 POLL_SECONDS = 0.02
 
 
 def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) -> set[str]:
-    """Make or repair the switch and the namespaces of `hosts`; return the names of changed hosts.
+    """Create or repair the switch and host namespaces. Return the names of the changed hosts.
 
-    With `check` nothing is changed, and the hosts that would change are returned. Raises
-    ConnectorError when the kernel refuses.
+    If `check` is true, only report which hosts would change. Raises ConnectorError if the kernel
+    rejects a change.
     """
     hosts = list(hosts)
     switch = inventory.switch_namespace
@@ -43,8 +44,8 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
     missing = [name for name in (switch, *_names(inventory, hosts)) if not _usable(name)]
     for name in missing:
         (NAMESPACES / name).unlink(missing_ok=True)
-    # `ip` returns to its own network after each, which must not be the machine's: there a user who
-    # is root only in namespaces may not return to.
+    # After each `netns add`, `ip` switches back to its original namespace. A rootless user cannot
+    # re-enter the machine's namespace, so run `ip` in a temporary one.
     _batch(None, [f"netns add {name}" for name in missing], "unshare", "--net")
     lines = []
     if not _is_switch(inventory, ports):
@@ -57,7 +58,7 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
             f"link set {BRIDGE} up",
             "link set lo up",
         ]
-        # A new bridge has no ports: join the other hosts to it again too.
+        # A new bridge has no ports, so reattach the other hosts too.
         lines += [f"link set {port} master {BRIDGE}" for port in ports if port.startswith("p-")]
     rebuilt = [host for host in hosts if host.name in changed]
     for host in rebuilt:
@@ -82,11 +83,11 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
 
 
 def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str]:
-    """Kill the processes in the namespaces of `hosts`, and remove these; return their names.
+    """Remove the hosts' namespaces, killing any processes in them, and return their names.
 
-    None means all namespaces of the cluster, including those of hosts that the inventory does not
-    list. The switch is removed with the last of them. Raises ConnectorError when a
-    process does not die.
+    If `hosts` is None, remove all of the cluster's namespaces, even if they are not in the
+    inventory. The switch is removed along with the last host. Raises ConnectorError if a process
+    cannot be killed.
     """
     existing_names = of_cluster(inventory.cluster.name)
     switch = inventory.switch_namespace
@@ -97,7 +98,7 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
     kill_processes(names)
     ports = _links(switch)
     for name in names:
-        # The kernel removes a namespace, and with it its port, some time after its name.
+        # Delete the port explicitly, because the kernel tears namespaces down asynchronously.
         port = f"p-{name.rpartition('-')[2]}"
         if port in ports and switch not in names:
             _batch(switch, [f"link del {port}"])
@@ -106,12 +107,12 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
 
 
 def of_cluster(cluster: str) -> list[str]:
-    """Return the names of the cluster's namespaces on this machine, the switch included."""
+    """Return the names of the cluster's namespaces on this machine, including the switch."""
     return [name for name in existing() if name.rpartition("-")[0] == f"fl-{cluster}"]
 
 
 def existing() -> list[str]:
-    """Return the names of all namespaces on this machine that follow our naming."""
+    """Return the names of all faultline namespaces on this machine."""
     try:
         return sorted(name for name in os.listdir(NAMESPACES) if name.startswith("fl-"))
     except FileNotFoundError:
@@ -119,7 +120,7 @@ def existing() -> list[str]:
 
 
 def pids(names: Iterable[str]) -> list[int]:
-    """Return the ids of the processes inside the named namespaces."""
+    """Return the PIDs of the processes in the given namespaces."""
     inodes = set()
     for name in names:
         with contextlib.suppress(FileNotFoundError):
@@ -129,7 +130,7 @@ def pids(names: Iterable[str]) -> list[int]:
 
 
 def kill_processes(names: Iterable[str]) -> None:
-    """SIGKILL all processes in the namespaces, and wait for their end. Raises ConnectorError."""
+    """Kill all processes in the namespaces and wait for them to exit. Raises ConnectorError."""
     names = list(names)
     deadline = time.monotonic() + KILL_SECONDS
     while remaining := [pid for pid in pids(names) if pid != os.getpid()]:
@@ -145,14 +146,14 @@ def kill_processes(names: Iterable[str]) -> None:
 
 
 def port_name(host: Host) -> str:
-    """Return the switch's interface that a host's eth0 is joined to."""
+    """Return the name of the switch port that a host is connected to."""
     return f"p-{host.name}"
 
 
 def _network(pid: int) -> tuple[int, int] | None:
     try:
         status = os.stat(f"/proc/{pid}/ns/net")
-    except OSError:  # it has ended, or is a zombie
+    except OSError:  # the process has exited or is a zombie
         return None
     return status.st_dev, status.st_ino
 
@@ -166,8 +167,8 @@ def _with_prefix(inventory: Inventory, address: str) -> str:
 
 
 def _links(namespace: str) -> dict[str, dict[str, Any]]:
-    """Return `ip -j addr` as interfaces by name; {} when the namespace is missing or broken."""
-    if not _usable(namespace):  # then `--check` works before `ip` is installed
+    """Return a namespace's interfaces by name, or {} if the namespace is missing or broken."""
+    if not _usable(namespace):  # lets `--check` work before `ip` is installed
         return {}
     done = subprocess.run(
         ["ip", "-n", namespace, "-j", "addr"], capture_output=True, text=True, check=False
@@ -203,12 +204,12 @@ def _is_configured(inventory: Inventory, host: Host, ports: dict[str, dict[str, 
 
 
 def _usable(name: str) -> bool:
-    """Return True if the name is mounted. A plain file remains of an interrupted `netns add`."""
+    """Return True if the namespace is mounted. An interrupted `netns add` leaves a plain file."""
     return os.path.ismount(NAMESPACES / name)
 
 
 def _batch(namespace: str | None, lines: list[str], *before: str) -> None:
-    """Run several `ip` commands in one process, with the words `before` it."""
+    """Run several `ip` commands in one process. `before` is an optional command prefix."""
     if not lines:
         return
     options = ["-n", namespace] if namespace else []

@@ -1,8 +1,8 @@
-"""Operations: generators that compare a part of the wanted state with facts, and yield actions.
+"""Provisioning operations, which compare a host's facts with its desired state.
 
-Each yields the actions that establish the state, or a NoOp with the reason for doing nothing, or
-raises PreconditionError. None touches a host or a clock, so the same generator serves `--check`,
-the real run and tests by data.
+Each operation yields the actions needed to reach that state, yields a NoOp if there is nothing to
+do, or raises PreconditionError. Operations have no side effects and do not read the clock, so the
+same code serves `--check`, real runs and unit tests.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from provision.host.actions import Action, Command, NoOp, PreconditionError, Wri
 from provision.host.gathering.fact_commands import unused_script
 from provision.host.gathering.facts import Facts
 
-# Hosts that share a machine change it one at a time. The lock is on a folder that every machine
-# has, so no lock file remains.
+# Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
+# lock file behind.
 MACHINE_LOCK = "flock /var/lib"
 APT_SECONDS = 600
-# apt waits for dpkg's lock, but not for the locks of its lists and archives, which a machine's
-# daily update holds for minutes.
+# apt waits for the dpkg lock, but not for its list and archive locks, which a daily update can hold
+# for minutes.
 APT = """
 apt() {
     polls=0
@@ -50,9 +50,9 @@ apt update && apt install -y --no-install-recommends {names} || exit 1
 
 
 def packages(facts: Facts) -> Iterator[Action]:
-    """Install the Debian packages of missing programs; keep the services they bring from starting.
+    """Install the Debian packages for any missing programs, without starting their services.
 
-    Raises PreconditionError with the command to type, if provision may not install packages.
+    If packages cannot be installed automatically, raise PreconditionError with the command to run.
     """
     if not facts.missing:
         yield NoOp("all programs are installed")
@@ -73,9 +73,10 @@ def packages(facts: Facts) -> Iterator[Action]:
 
 
 def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
-    """Create a system user. Its comment marks it as the cluster's, to be removed with it.
+    """Create a system user, tagged with `comment` so that it is removed with the cluster.
 
-    Raises PreconditionError if a user of that name has another comment: somebody else made it.
+    Raises PreconditionError if the user exists with a different comment, which means that someone
+    else created it.
     """
     user = facts.users.get(name)
     if name == "root":
@@ -89,8 +90,8 @@ def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
     if user:
         yield NoOp(f"user {name} exists")
         return
-    # A group of that name remains if its user was removed by hand. A useradd killed halfway would
-    # leave a user without a group: setsid keeps it alive when this command is killed.
+    # The group may still exist if the user was removed manually. setsid lets useradd finish even if
+    # this command is killed, which could otherwise leave a user without a group.
     create = f"""
 id -u {name} >/dev/null 2>&1 && exit 0
 group=--user-group
@@ -109,7 +110,7 @@ setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell 
 
 
 def existing_user(facts: Facts, name: str) -> Iterator[Action]:
-    """Require a user that somebody else made: provision never creates or removes it."""
+    """Check that an externally managed user exists and is not root."""
     if name not in facts.users:
         raise PreconditionError(
             f'[workers] user "{name}" does not exist on this host. Create the user, or remove the'
@@ -124,9 +125,9 @@ def existing_user(facts: Facts, name: str) -> Iterator[Action]:
 
 
 def base_folder(facts: Facts, path: str) -> Iterator[Action]:
-    """Create the folder of all clusters, with the mark that lets `destroy` remove it.
+    """Create the base directory for all clusters, and mark it so that `destroy` can remove it.
 
-    Raises PreconditionError where non-root users could put another folder in its place.
+    Raises PreconditionError if non-root users could replace the directory.
     """
     if facts.exposed:
         raise PreconditionError(
@@ -143,9 +144,9 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
 
 
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
-    """Create a cluster's folder, and its base again if another cluster has just removed that.
+    """Create a cluster's directory and write `kind` to its marker file.
 
-    Its mark contains `kind`.
+    This also recreates the base directory, in case another cluster has just removed it.
     """
     for action in marked_folder(facts, path, kind):
         if isinstance(action, Command):
@@ -156,9 +157,9 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
 
 
 def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action]:
-    """Create a folder with the mark without which `destroy` would not touch it.
+    """Create a directory with a marker file, which allows `destroy` to remove it.
 
-    Raises PreconditionError for an existing folder that provision did not make.
+    Raises PreconditionError if the directory exists and was not created by provisioning.
     """
     if path in facts.foreign:
         raise PreconditionError(
@@ -178,7 +179,7 @@ def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action
 def _create_base_script(facts: Facts, base: str) -> str:
     mode = 755 if facts.is_root else 700
     make = f"mkdir -p {base} && chmod {mode} {base} && touch {base}/{MARK}"
-    # An ordinary user's may be in a folder in which others can make it first.
+    # Without root, the parent may be world-writable, so check that nobody else got there first.
     own = "" if facts.is_root else f" && [ -O {base} ] && [ ! -L {base} ]"
     return f"{{ [ -d {base} ] || {{ {make}; }}; }}{own}"
 
@@ -209,10 +210,10 @@ def file(
     secret: bool = False,
     notify: tuple[str, ...] = (),
 ) -> Iterator[Action]:
-    """Give a file exactly this content, owner and mode.
+    """Ensure that a file has the given content, owner and mode.
 
-    A secret that the controller need not have is given as a function, with its content's `sha256`:
-    the function is called only when the host lacks the file.
+    For secrets, pass a function as `content` along with the expected `sha256`. The function is
+    called only if the file needs to be written, so the secret is not fetched unnecessarily.
     """
     if isinstance(content, bytes):
         sha256 = hashlib.sha256(content).hexdigest()
@@ -248,7 +249,7 @@ def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
 
 
 def quarantine_data(path: str) -> Iterator[Action]:
-    """Rename Redis' damaged data, so that Redis starts without them. They are kept."""
+    """Move corrupt Redis data aside, so that Redis can start without it."""
     yield Command(
         f"set the damaged {path} aside (Redis will start empty and recover from its peers)",
         f"[ ! -e {path} ] || mv -T {path} {path}.damaged-$(date +%Y%m%d-%H%M%S)",
@@ -256,15 +257,15 @@ def quarantine_data(path: str) -> Iterator[Action]:
 
 
 def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) -> Iterator[Action]:
-    """Install the Python environment `name` below `folder`, from a bundle sent to `run`."""
+    """Upload a bundle to the `run` directory and install it as the environment `folder/name`."""
     target = f"{folder}/{name}"
     if name in facts.environments:
         yield NoOp(f"{target} is installed")
         return
     bundle = f"{run}/{name}.pyz"
     yield WriteFile(f"upload the Python environment {name}", bundle, content)
-    # The installation of a killed run may still be running. It then ends first, and removes its
-    # bundle.
+    # An install from an interrupted run may still be in progress. If so, it finishes first and
+    # deletes the bundle.
     python = shlex.quote(facts.python_path)
     script = f"[ -e {target}/.complete ] || {python} -I {bundle} {target} && rm -f {bundle}"
     yield Command(f"install {target}", f"flock {folder} sh -c {shlex.quote(script)}", timeout=300)
@@ -273,10 +274,10 @@ def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) 
 def unused_environments(
     facts: Facts, cluster_folder: str, current: str, linked: Collection[str] = ()
 ) -> Iterator[Action]:
-    """Remove the Python environments that no host links to and no process runs from.
+    """Remove Python environments that are not used by any host or process.
 
-    With stale facts any but the `current` one and the `linked` ones of programs may be unused: then
-    the command itself checks.
+    If the facts are stale, every environment except `current` and those in `linked` is a candidate,
+    and the command checks again on the host.
     """
     others = facts.environments - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):
@@ -290,9 +291,9 @@ def unused_environments(
 
 
 def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:
-    """Require that only processes of this data folder listen on a port of [redis], named by `key`.
+    """Raise PreconditionError if a process from outside `folder` is listening on `port`.
 
-    Raises PreconditionError otherwise.
+    `key` is the [redis] setting to mention in the error.
     """
     for number, address, process, directory in facts.listeners:
         if number == port and not f"{directory}/".startswith(f"{folder}/"):

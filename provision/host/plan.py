@@ -1,6 +1,6 @@
-"""Apply the stages of a site to one host, or with `check` only report them.
+"""Apply provisioning stages to one host, or just report what would change.
 
-Both use the same generators and the same counting; they differ in one branch of `_perform`.
+Dry runs (`--check`) and real runs share the same code for generating and counting actions.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ from provision.report import Reporter, StepCounts
 
 @dataclass(frozen=True)
 class Stage:
-    """A function from facts to actions. `gather_again`: gather facts again after a change.
-    `step`: the heading of its first actions."""
+    """A provisioning stage, which turns a host's facts into actions.
+
+    If `gather_again` is set, facts are refreshed after the stage changes anything. `step` is the
+    stage's initial heading in the progress table.
+    """
 
     actions: Callable[[Facts], Iterator[Action]]
     gather_again: bool = False
@@ -27,16 +30,16 @@ class Stage:
 
 @dataclass(frozen=True)
 class Options:
-    """`check`: change nothing, only report. `diff`: show how files differ."""
+    """Provisioning options. `check` enables a dry run, and `diff` shows changes to files."""
 
     check: bool = False
     diff: bool = False
 
 
 class Plan:
-    """Applies stages to one host.
+    """Applies provisioning stages to one host.
 
-    `gather` gets the host's facts; pending restarts are files in `pending_folder`.
+    `gather` fetches the host's facts. Pending restarts are recorded as files in `pending_folder`.
     """
 
     def __init__(

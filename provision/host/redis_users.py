@@ -1,18 +1,21 @@
-"""The commands that each Redis user may call, from which `users.acl` is rendered.
+"""The commands that each Redis user is allowed to run, used to generate `users.acl`.
 
-`admin` is for provisioning, and for people who are root on a host. Workers claim, read and commit;
-drivers may also fill queues, publish, remove jobs and load the function library. Neither may flush,
-configure or shut down a server, or access keys that are not a job's. `reader`, for people and their
-programs, reads published results and nothing else. `peer` is for servers among themselves.
+- `admin` is for provisioning and for anyone with root access to a host.
+- `worker` can claim, read and commit splits.
+- `driver` can also fill queues, publish results, remove jobs and load the function library.
+- `reader` can only read published results. It is meant for users and their programs.
+- `peer` is for traffic between servers.
+
+Workers and drivers can only access job keys, and cannot flush, configure or shut down a server.
 """
 
 from __future__ import annotations
 
 USERS = ("admin", "driver", "worker", "reader", "peer")
-#: The users of a host's programs.
+#: The Redis users that faultline's own programs log in as.
 PROGRAMS = ("driver", "worker")
 
-# Redis checks a function's commands against its caller's rules, so these are listed too.
+# Redis applies the caller's ACL inside functions, so this includes the commands they use.
 WORKER = """
     ping hello auth client|setinfo fcall fcall_ro time get smembers
     xreadgroup xread xrange xack xdel xpending xclaim
@@ -31,16 +34,15 @@ READER = """
     get hget hmget hgetall hkeys hlen exists type
 """
 
-# In a Raft cluster each call goes through the command `raft`, and queues are sorted sets. The nodes
-# call each other as `peer`.
+# In Raft mode, every call is wrapped in the `raft` command, and queues are sorted sets. Nodes
+# connect to each other as `peer`.
 RAFT = {
     "worker": "raft raft._sort_reply zadd zrange zscore zrem zcard",
     "driver": "raft raft._sort_reply zscore zrem zcard incrby",
     "reader": "raft",
     "peer": "raft.ae raft.requestvote raft.snapshot raft.node raft.nodeshutdown raft.timeout_now",
 }
-# In wait mode a commit waits for replicas. As `peer`, replicas follow a primary, and Sentinels
-# watch and configure all servers.
+# In wait mode, commits wait for replicas. Replication and Sentinel both use the `peer` user.
 WAIT = {
     "worker": "wait",
     "driver": "wait",
@@ -55,7 +57,7 @@ SINCE = {"client|setinfo": (7, 2, 0)}  # Redis does not start with an unknown co
 
 
 def commands(user: str, redis: tuple[int, ...], replication: str = "crdt") -> list[str]:
-    """Return a user's ACL rules, for a server of the version `redis` (major, minor, patch)."""
+    """Return a user's ACL rules. `redis` is the server version as (major, minor, patch)."""
     names = {"worker": WORKER, "driver": WORKER + DRIVER, "reader": READER}.get(user, PEER)
     names += {"raft": RAFT, "wait": WAIT}.get(replication, {}).get(user, "")
     return [f"+{name}" for name in dict.fromkeys(names.split()) if redis >= SINCE.get(name, ())]

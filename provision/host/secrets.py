@@ -1,8 +1,8 @@
-"""The passwords of the cluster's Redis users: made once, kept only on the hosts, the same on all.
+"""Redis passwords, which are generated once, shared by all hosts and stored only on the hosts.
 
-Facts have their SHA-256, as Redis' ACL file does. A password itself passes through the controller
-only when a host lacks it and another host has it. A new password is made only if no host has one.
-When hosts differ, the password that most of them have is kept.
+Facts and the ACL file contain only SHA-256 hashes. An existing password passes through the
+controller only when it must be copied to another host. A new one is generated only if no host has
+it. If hosts disagree, the most common password wins.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ RANDOM_BYTES = 32
 
 
 class Secrets:
-    """A password for each user. Safe for threads.
+    """A thread-safe store of Redis passwords.
 
-    `hashes` are the SHA-256, in hexadecimal and by user, of the passwords that hosts have. The
-    other users get new passwords. `fetch(user, hash)` reads a password from a host that has it.
+    `hashes` maps users to the SHA-256 hex digests of their existing passwords. All other users get
+    new passwords. `fetch(user, hash)` reads an existing password from a host.
     """
 
     def __init__(self, hashes: dict[str, str], fetch: Callable[[str, str], bytes]) -> None:
@@ -38,10 +38,10 @@ class Secrets:
                 self.hashes[user] = hashlib.sha256(value).hexdigest()
 
     def value(self, user: str) -> bytes:
-        """Return the user's password, fetched when first needed.
+        """Return a user's password, fetching it on first use.
 
-        Raises what `fetch` raises, and ValueError when the file has changed since the facts were
-        gathered.
+        Raises ValueError if the password has changed since the facts were gathered. Errors from
+        `fetch` propagate.
         """
         with self._lock:
             if user not in self._values:
@@ -57,10 +57,10 @@ class Secrets:
 def majority_hashes(
     facts_by_host: Mapping[str, Facts], path_of: Callable[[str, str], str]
 ) -> dict[str, str]:
-    """Return each user's SHA-256 as most hosts have it, without users whose secret no host has.
+    """Return the most common password hash for each user, omitting users with no password.
 
-    `facts_by_host` is in the inventory's order, which decides a draw; `path_of(host, user)` is the
-    path of a secret's file.
+    Ties go to the first host in `facts_by_host`. `path_of(host, user)` returns the path of a
+    password file.
     """
     empty = hashlib.sha256(b"").hexdigest()
     hashes = {}
@@ -73,10 +73,10 @@ def majority_hashes(
 
 
 def missing_secrets(hashes: Mapping[str, str], facts: Iterable[Facts]) -> list[str]:
-    """Return the users whose password only an unreachable host may have.
+    """Return the users whose passwords might exist only on an unreachable host.
 
-    None of these `facts` has their password. A user that is in none of the ACL files here is new
-    with this version, and has no password yet.
+    Users that appear in none of the hosts' ACL files are excluded. They were added in this version
+    and have no password yet.
     """
     files = [fact.redis_users for fact in facts if fact.redis_users]
     existing = frozenset().union(*files) if files else frozenset(USERS)

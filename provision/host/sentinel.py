@@ -1,6 +1,6 @@
-"""The folder and files that a host needs in `wait` mode, besides those of the other modes.
+"""The additional files that a host needs in `wait` mode.
 
-They are for its Sentinel, and for the start of its Redis (wc/backends/sentinel/start.py).
+They configure Sentinel and the Redis launcher (wc/backends/sentinel/start.py).
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from provision.host.layout import secret_path
 from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.model import Host, Inventory
 
-#: The Redis user as which servers and Sentinels call each other.
+#: The Redis user that servers and Sentinels use to connect to each other.
 USER = "peer"
-#: A primary that does not answer for this long is replaced. Busy machines may stall for a second.
+#: Fail over when the primary is unresponsive for this long. Busy machines can stall for a second.
 DOWN_AFTER_SECONDS = 2.0
 
 
 def folder(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
-    """Create the folder for files that Redis and the Sentinel write.
+    """Create the directory for files that Redis and Sentinel write.
 
-    They contain the secret, so only their user may open it.
+    The files contain a password, so only the Redis user has access.
     """
     redis = inventory.redis_user
     path = f"{inventory.folder(host)}/sentinel"
@@ -34,7 +34,7 @@ def folder(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
 def files(
     facts: Facts, inventory: Inventory, host: Host, values: dict[str, object]
 ) -> Iterator[Action]:
-    """Write the configuration of the Sentinel and of the program that starts both."""
+    """Write the configuration files for Sentinel and the server launcher."""
     for name, content, notify in (
         ("servers.json", _setup(inventory, host, facts.server), (REDIS, SENTINEL)),
         ("sentinel.conf", templates.render("sentinel.conf", values), (SENTINEL,)),
@@ -52,7 +52,7 @@ def files(
 
 
 def addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
-    """Return hosts and a port in the form of the programs' configuration."""
+    """Return a {host, address, port} entry for each host, as used in the JSON config files."""
     return [{"host": host.name, "address": host.address, "port": port} for host in hosts]
 
 

@@ -1,7 +1,8 @@
-"""Commands about the hosts' Redis server and Python: those found, or those the inventory names.
+"""Shell commands that locate and validate a host's Redis server and Python interpreter.
 
-The server and the module of a Raft cluster are not packaged, so there the inventory must name both.
-Only root may change such files, as root starts them: otherwise another user could replace them.
+Both are detected automatically unless the inventory sets their paths. The Raft server and module
+are not packaged, so their paths must always be set. Because root launches these files, they must
+not be writable by other users.
 """
 
 from __future__ import annotations
@@ -14,17 +15,17 @@ from provision.host.exposure import exposed_script
 from provision.inventory.model import Inventory
 from provision.system_programs import NOBODY
 
-#: The time limit for the start of a node, in tenths of a second.
+#: How long to wait for a node to start, in tenths of a second.
 START_POLLS = 100
 
 
 def named_server(inventory: Inventory) -> str:
-    """Return the path of the hosts' Redis server, if the inventory names one."""
+    """Return the Redis server path set in the inventory, or "" if there is none."""
     return inventory.redis.raft_server if is_raft(inventory) else inventory.redis.server
 
 
 def server(inventory: Inventory) -> str:
-    """Return a shell word for the path of the hosts' Redis server, empty if they need none."""
+    """Return a shell expression for the Redis server's path, which is empty if Redis is unused."""
     if not inventory.cluster.counting:
         return "''"
     is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
@@ -33,9 +34,9 @@ def server(inventory: Inventory) -> str:
 
 
 def python(inventory: Inventory) -> str:
-    """Return a shell word for the path of the hosts' Python, empty if they have none."""
+    """Return a shell expression for the host's Python path, which is empty if none is found."""
     is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
-    if path := inventory.cluster.python:  # root runs it only if no other user may change it
+    if path := inventory.cluster.python:  # root runs it only if other users cannot modify it
         first = [f'$([ -n "$({_unsafe_paths_script(inventory, path)})" ] || echo {path})']
     else:
         first = [*map(shlex.quote, system_programs.own_python(one_user) if is_local else ())]
@@ -43,7 +44,7 @@ def python(inventory: Inventory) -> str:
 
 
 def _unsafe_paths_script(inventory: Inventory, path: str) -> str:
-    """Return a script that prints the parts of a path that other users than root may change."""
+    """Return a script that prints the components of `path` that non-root users can modify."""
     return ":" if inventory.redis_user == "root" else exposed_script(path)
 
 
@@ -52,7 +53,7 @@ def is_raft(inventory: Inventory) -> bool:
 
 
 def admin(inventory: Inventory) -> str:
-    """Return the module that brings a host's Redis into service."""
+    """Return the name of the module that initializes and checks a host's Redis."""
     return "wc.cli.raft_admin" if is_raft(inventory) else "wc.cli.redis_admin"
 
 
@@ -63,12 +64,12 @@ def version_command(inventory: Inventory) -> str:
 
 
 def _as_nobody(inventory: Inventory) -> str:
-    """Return NOBODY, or nothing where root is the only user."""
+    """Return the command prefix that drops privileges, or "" in a single-user cluster."""
     return "" if inventory.redis_user == "root" else NOBODY
 
 
 def problems_script(inventory: Inventory) -> str:
-    """Return a script that prints, a line each, what is wrong with the files of the inventory."""
+    """Return a script that checks the configured binaries and prints one line per problem."""
     redis, checks = inventory.redis, []
     files = {"[redis] server": (redis.server, "x")}
     if is_raft(inventory):
@@ -103,9 +104,9 @@ def problems_script(inventory: Inventory) -> str:
 
 
 def trial(inventory: Inventory) -> str:
-    """Return a script that starts a node outside any cluster, and ends it.
+    """Return a script that starts and stops a standalone Raft node as a test.
 
-    The script fails with the server's error messages.
+    If the node does not start, the script prints the server's errors and fails.
     """
     redis, nobody = inventory.redis, _as_nobody(inventory)
     owner = "65534:65534" if nobody else "root"

@@ -1,8 +1,7 @@
-"""The wanted state of a host: its operations, their arguments and their order.
+"""The desired state of a host, expressed as an ordered list of stages.
 
-A stage is a function from facts to actions. Facts are gathered again only after packages were
-installed or the disk has changed; after other changes they are marked stale, and list the restarts
-that are pending.
+Each stage turns facts into actions. Facts are refreshed only after installing packages or changing
+the disk. After any other change, they are just marked stale and updated with the pending restarts.
 """
 
 from __future__ import annotations
@@ -55,12 +54,12 @@ from provision.inventory.model import Host, Inventory
 
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60
-#: Seconds for which nodes of a Raft cluster wait for each other: all are provisioned at once.
+#: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.
 JOIN_SECONDS = 120
-#: Minimum seconds from a change to its checkpoint, if `checkpoint_seconds` is "auto".
+#: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
 SOONEST_CHECKPOINT = 10
-#: By default the Redis servers on a machine together may use this share of its memory. Each one's
-#: limit is a multiple of MEMORY_STEP, in bytes.
+#: By default, the Redis servers on a machine share this fraction of its memory. Each server's limit
+#: is rounded down to a multiple of MEMORY_STEP bytes.
 MEMORY_SHARE, MEMORY_STEP = 0.6, 64 << 20
 
 _building = Lock()
@@ -68,7 +67,10 @@ _cached_bundle = lru_cache(maxsize=8)(bundle)
 
 
 class Site:
-    """The stages of one host. `orphans` are hosts of the cluster outside the inventory."""
+    """The provisioning stages for one host.
+
+    `orphans` lists hosts that belong to the cluster but are no longer in the inventory.
+    """
 
     def __init__(
         self, inventory: Inventory, host: Host, secrets: Secrets, orphans: Sequence[Host] = ()
@@ -99,13 +101,13 @@ class Site:
         )
 
     def software(self, facts: Facts) -> Iterator[Action]:
-        """Install missing programs; where hosts share this machine, that was done before."""
+        """Install missing programs on a remote host. Local hosts are handled earlier."""
         check_format(facts)
         if not self._shares_machine:
             yield from software(facts)
 
     def base(self, facts: Facts) -> Iterator[Action]:
-        """Check Redis' version and ports; set up users and folders."""
+        """Check the Redis version and ports, then create users and directories."""
         if self.counting:
             check_redis(facts)
         if self.has_redis:
@@ -141,7 +143,7 @@ class Site:
         group = self._worker_group(facts)
         for name, owner, group_of_owner, mode in (
             ("etc/secrets", "root", "root", 0o711),
-            # The driver reads the sizes of checkpoints; only Redis may read the files.
+            # The driver needs to see checkpoint sizes, but only Redis may read the files.
             ("redis", redis, group, 0o710),
             ("jobs", worker, group, 0o755),
             ("crash", worker, group, 0o755),
@@ -173,7 +175,7 @@ class Site:
         )
         if self.has_redis:
             if not self._had_redis(facts):
-                yield from config  # with it `convert` finds data that an earlier Redis left
+                yield from config  # `convert` needs this to find data left by an earlier Redis
             yield from self._convert_data(facts)
             for name in ("redis.conf", "users.acl"):
                 yield from operations.file(
@@ -228,7 +230,8 @@ class Site:
         )
 
     def programs(self, facts: Facts) -> Iterator[Action]:
-        is_damaged = facts.damaged and self.counting  # or the log is of a program named redis
+        # If counting is off, the log may belong to a user program named redis.
+        is_damaged = facts.damaged and self.counting
         if is_damaged and not facts.library.get("ping") and not self.is_raft:
             saved = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
             yield from operations.quarantine_data(f"{self.folder}/redis/{saved}")
@@ -248,8 +251,7 @@ class Site:
         yield from operations.unused_environments(facts, cluster_folder, current, linked)
 
     def library(self, facts: Facts) -> Iterator[Action]:
-        """Require that Redis answers with its own settings, and load this version of the function
-        library."""
+        """Restore any Redis settings changed at runtime, and load the current function library."""
         if not self.has_redis:
             yield NoOp("no Redis on this host")
             return
@@ -279,12 +281,13 @@ class Site:
         )
 
     def _convert_data(self, facts: Facts) -> Iterator[Action]:
-        """Convert Redis' data before redis.conf changes their form.
+        """Convert the saved Redis data before redis.conf switches to another persistence format.
 
-        It works whether Redis is running or not, and Redis finds its data at any later start.
+        This works whether or not Redis is running, and Redis can safely restart at any point
+        afterward.
         """
         append_only = "yes" if self.inventory.redis.durability == "aof" else "no"
-        # Damaged data are set aside instead, and a Raft cluster has its own form.
+        # Damaged data is moved aside instead, and Raft uses its own format.
         if facts.append_only in ("", append_only) or facts.damaged or self.is_raft:
             yield NoOp("Redis data does not need converting")
             return
@@ -307,30 +310,28 @@ class Site:
         )
 
     def _save_redis(self) -> str:
-        """Return a command that saves Redis' data where Redis will read it after its restart."""
+        """Return a command that saves the Redis data so that it survives a restart."""
         if not self.has_redis or self.is_raft:
             return ":"
         return f"{self._redis_admin('keep')} >/dev/null"
 
     def _unit(self, facts: Facts) -> str | None:
-        """Return the name of the systemd unit, on a machine that is one host.
-
-        None where hosts share this machine.
-        """
+        """Return the systemd unit name, or None if the host is local or does not use systemd."""
         one_host = facts.systemd and not self._shares_machine
         return unit_name(self.inventory.cluster.name) if one_host else None
 
     def _max_memory(self, facts: Facts) -> int:
-        """Return the bytes that this Redis may use, 0 for no limit.
+        """Return the Redis memory limit in bytes, or 0 for no limit.
 
-        By default all Redis servers on a machine share MEMORY_SHARE of its memory.
+        By default, MEMORY_SHARE of a machine's memory is divided among its Redis servers.
         """
         max_memory = self.inventory.redis.max_memory
         if isinstance(max_memory, int):
             return max_memory
         servers = max(1, len(self.inventory.redis_hosts)) if self._shares_machine else 1
         share = int(facts.memory * MEMORY_SHARE / servers)
-        # Rounded, because the total differs a little with each kernel, and a change restarts Redis.
+        # Round down, because the total varies slightly between kernels and any change restarts
+        # Redis.
         return share if share < MEMORY_STEP else share - share % MEMORY_STEP
 
     @property
@@ -349,7 +350,7 @@ class Site:
         return _for_python(self._bundle(facts).name, facts)
 
     def _packages(self, facts: Facts) -> dict[str, Bundle]:
-        """Return the bundle of each program that has `pip`. Raises PreconditionError."""
+        """Build a package bundle for each program that sets `pip`. Raises PreconditionError."""
         bundles = {}
         for program in (one for one in self.inventory.programs_of(self.host) if one.pip):
             try:
@@ -365,7 +366,7 @@ class Site:
         return bundles
 
     def _values(self, facts: Facts, environment: str) -> dict[str, object]:
-        """Return the values that templates may use."""
+        """Return the template context."""
         return {
             **vars(self),
             **vars(self.inventory.redis),
@@ -395,7 +396,7 @@ class Site:
         }
 
     def _config(self) -> bytes:
-        """Return wc.json, the programs' configuration. It has paths of secrets, never secrets."""
+        """Generate the wc.json configuration file, which refers to secrets only by path."""
         inventory = self.inventory
         redis, port = inventory.redis, inventory.redis.port
         by_cost = redis.checkpoint_seconds == "auto"
@@ -444,20 +445,23 @@ def _cached_packages(requirements: tuple[str, ...], platform: Platform) -> Bundl
 
 
 def _for_python(name: str, facts: Facts) -> str:
-    """Return the name of a bundle's environment: another for each Python but the system's."""
+    """Return an environment's name, with a unique suffix if it uses a non-system Python."""
     python = facts.python_path
     return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
 
 
 def _pending(facts: Facts) -> frozenset[str]:
-    """Return the pending restarts. Redis is among them if its admin was changed while it runs:
-    then only a restart restores its users."""
+    """Return the programs that need a restart.
+
+    This includes Redis if a runtime change has locked out its admin user, because only a restart
+    can restore access.
+    """
     locked_out = facts.library.get("changed") and not facts.library.get("ping")
     return facts.pending | ({REDIS} if locked_out else set())
 
 
 def check_format(facts: Facts) -> None:
-    """Raise PreconditionError, before any change, if a later version provisioned the host."""
+    """Raise PreconditionError if the host was provisioned by an incompatible newer version."""
     if facts.config.get("format", FORMAT) > FORMAT:
         raise PreconditionError(
             f"This host was provisioned by faultline {facts.config.get('version')} (format"
@@ -467,9 +471,9 @@ def check_format(facts: Facts) -> None:
 
 
 def software(facts: Facts) -> Iterator[Action]:
-    """Install the programs that a machine lacks.
+    """Install any missing system programs.
 
-    Raises PreconditionError, before any change, if the Redis server that is there cannot be used.
+    Raises PreconditionError before changing anything if the installed Redis server is unusable.
     """
     if facts.server_problems:
         raise PreconditionError(" ".join(facts.server_problems))
@@ -478,7 +482,7 @@ def software(facts: Facts) -> Iterator[Action]:
 
 
 def check_redis(facts: Facts) -> None:
-    """Raise PreconditionError, with what to do, if there is a Redis and it is too old."""
+    """Raise PreconditionError if the installed Redis is too old."""
     if facts.server and facts.redis < REDIS_AT_LEAST:
         raise PreconditionError(
             f"{facts.server} is {dotted(facts.redis)}, but 7.0 or later is required."
@@ -487,5 +491,5 @@ def check_redis(facts: Facts) -> None:
 
 
 def dotted(version: tuple[int, ...]) -> str:
-    """Return a version as text."""
+    """Format a version tuple for display."""
     return ".".join(map(str, version)) or "an unknown version"

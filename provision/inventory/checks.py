@@ -1,7 +1,7 @@
-"""Checks of an inventory across several keys, or of files: duplicates, the subnet, key files.
+"""Inventory checks that involve several keys or the file system.
 
-They get the accepted values of the tables. A refused key is missing from them and skipped, as it
-was reported already.
+These run after each value has been validated on its own. Invalid keys have already been reported
+and removed, so the checks skip any key that is missing.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from provision.inventory.credentials import read_credentials
 from provision.inventory.schema import DEFAULT_DATA, LOCAL
 from provision.reporting.exit_codes import UsageError
 
-#: The smallest number of hosts that keeps a majority when one is gone.
+#: The fewest hosts that can lose one and still have a majority.
 WAIT_HOSTS = 3
 SOCKET_PATH_BYTES = 100  # the kernel's limit is 107; supervisord needs a few for a temporary name
 
@@ -26,7 +26,7 @@ def check_across(
     base: Path,
     problems: list[str],
 ) -> None:
-    """Add what is wrong to `problems`. Relative paths start from the folder `base`."""
+    """Run all cross-field checks and append errors to `problems`. Paths are relative to `base`."""
     cluster = tables["cluster"]
     name = cluster.get("name", "")
     if name.endswith("-redis"):
@@ -60,7 +60,7 @@ def check_across(
         _check_raft(tables["redis"], hosts, problems)
     if tables["redis"].get("replication") == "wait":
         _check_wait(tables["redis"], hosts, problems)
-    # In wait mode the quorum counts the servers that form the one replica.
+    # In wait mode, the quorum counts the servers that make up the single replica.
     on_each_host = tables["redis"].get("replication") in (None, "crdt", "wait")
     replicas = len(hosts) if on_each_host else 1
     quorum = tables["workers"].get("write_quorum") or 1
@@ -195,8 +195,7 @@ def _check_ssh(
 
 
 def resolve(path: str, base: Path) -> Path:
-    """Return a path in the inventory: ~ is the home folder, and relative paths start from
-    `base`."""
+    """Resolve an inventory path against `base`, expanding ~ to the home directory."""
     return base / os.path.expanduser(path)
 
 

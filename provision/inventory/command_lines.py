@@ -1,4 +1,4 @@
-"""The command lines of the user's own programs: their words, and the placeholders in braces."""
+"""Parse the command lines of user programs and expand their {placeholders}."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
 
-#: Words in braces that a command may have, besides hosts' names. `${...}` stays.
+#: The placeholders available in addition to host names. `${...}` is left untouched.
 VALUES = ("host", "address", "number", "data")
 _VALUE = re.compile(r"(?<!\$)\{([\w-]+)\}")
-#: A list with a text for each host.
+#: A placeholder that expands to one item per host.
 _LIST = re.compile(r"\{(all|peers):((?:[^{}]|\{[\w-]+\})*)\}")
 _QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
-#: Words that only a shell understands. Others, such as Redis' `>password`, are arguments.
+#: Shell operators and redirections. Lookalikes such as Redis's `>password` are normal arguments.
 _SHELL = re.compile(r"(?<!\S)(?:[|&;<>]+|\d>>?|[\d&]?>>?[&/]\S+|>>?\S+\.(?:log|out|txt))(?!\S)")
 _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_]\w*=)")
 
 
 def split(line: str) -> tuple[str, ...]:
-    """Return the words of a command line. Raises ValueError if a quote is open.
+    """Split a command line into arguments. Raises ValueError if a quote is unclosed.
 
-    A line break is a blank, and a backslash before it joins two lines, as in a shell.
+    Newlines count as spaces, and a trailing backslash continues the line, as in a shell.
     """
 
     def joined(quoted: re.Match[str]) -> str:
@@ -34,7 +34,7 @@ def split(line: str) -> tuple[str, ...]:
 
 
 def shell_word(line: str, variables: Collection[str]) -> str:
-    """Return a word outside quotes that is meant for a shell, such as `>` or `$HOME`; or ""."""
+    """Return unquoted shell syntax found in `line`, such as `>` or `$HOME`, or "" if none."""
     bare = _QUOTED.sub(lambda quoted: "" if quoted[0] == "\\\n" else "''", line)
     known = {*variables, "HOME", "HOSTNAME", "PATH", "PWD", "USER"}
     found = [match[0] for match in _VARIABLE.finditer(bare) if match[1] in known]
@@ -44,7 +44,7 @@ def shell_word(line: str, variables: Collection[str]) -> str:
 
 
 def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
-    """Yield a hint for each word in braces that is nearly a placeholder."""
+    """Yield a hint for each placeholder that looks like a typo."""
     stems = {host.rstrip("0123456789") for host in hosts if host[-1].isdigit()}
     for name in _VALUE.findall(text):
         if name in VALUES or name in hosts:
@@ -62,11 +62,12 @@ def fill(
     data: str,
     everyone: Mapping[str, str] | None = None,
 ) -> str:
-    """Replace the braces in a text for one host.
+    """Expand the placeholders in `text` for one host.
 
-    `addresses` has those of the program's hosts, `everyone` those of all, for {NAME}. {all:TEXT} is
-    the text for each of the program's hosts, joined by commas, {peers:TEXT} that for all others; a
-    number stands for {address}:NUMBER.
+    `addresses` maps the program's hosts to their addresses. `everyone` does the same for the whole
+    cluster and is used for {NAME}. {all:TEXT} expands TEXT for each of the program's hosts and
+    joins the results with commas. {peers:TEXT} is similar, but skips the current host. In both, a
+    bare port is short for {address}:PORT.
     """
 
     def fill_for(name: str, part: str) -> str:

@@ -1,6 +1,6 @@
-"""The file `[job] credentials`: lines NAME=VALUE, also as a shell script or an .env file has them.
+"""Parse the `[job] credentials` file, which has NAME=VALUE lines in shell or .env style.
 
-Hosts get each value without quotes. No message contains a value.
+Quotes are stripped before the values are sent to hosts. Error messages never include a value.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ _PLAIN = re.compile(rf"""((?!\s*["']).*?){_COMMENT}""")
 
 
 def read_credentials(path: str | Path) -> str:
-    """Return the lines NAME=VALUE of a file. Raises OSError, and UsageError for other lines."""
+    """Read a credentials file and return it as normalized NAME=VALUE lines.
+
+    Raises OSError if the file cannot be read, or UsageError if a line is malformed.
+    """
     pairs = []
     for number, line in enumerate(read_text(path).split("\n"), 1):
         text = line.strip()

@@ -1,7 +1,7 @@
-"""Kinds of fields of an inventory: text, number, address, size, ...
+"""Field types for the inventory, such as strings, numbers, addresses and sizes.
 
-A field is a text that says what is allowed, a function that accepts or refuses a value, and a
-default. `schema.py` has the fields of each table; `read_table` checks a table against them.
+A field consists of a description of the valid values, a validator and a default. `schema.py`
+defines each table's fields, and `read_table` validates a table against them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,11 @@ REQUIRED = object()
 
 @dataclass(frozen=True)
 class Field:
-    """One key: `accept` returns the value to keep, or raises ValueError; `allowed` explains."""
+    """The definition of one inventory key.
+
+    `accept` returns the parsed value or raises ValueError. `allowed` describes the valid values for
+    error messages.
+    """
 
     allowed: str
     accept: Callable[[Any], Any]
@@ -34,7 +38,7 @@ def _require(condition: bool) -> None:
 
 
 def _validated(allowed: str, test: Callable[[Any], bool], default: Any) -> Field:
-    """Return a field that accepts the values that pass a test, and keeps them as they are."""
+    """Return a field that validates values with `test`, without converting them."""
 
     def accept(value: Any) -> Any:
         _require(test(value))
@@ -49,7 +53,7 @@ def text(pattern: str, allowed: str, default: Any = REQUIRED) -> Field:
 
 
 def number(low: int, high: int, default: Any = REQUIRED) -> Field:
-    """Return a field for an integer; "auto" too if that is the default."""
+    """Return an integer field. It also accepts "auto" if that is the default."""
     words = ["auto"] if default == "auto" else []
     allowed = f"an integer between {low} and {high}"
     if words:
@@ -72,7 +76,7 @@ def choice(*options: str, default: Any = REQUIRED) -> Field:
 
 
 def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Field:
-    """Return a field for a list of texts, which is kept as a tuple."""
+    """Return a field that accepts a list of strings and stores it as a tuple."""
 
     def accept(value: Any) -> tuple[str, ...]:
         _require(isinstance(value, list) and all(isinstance(item, str) for item in value))
@@ -83,7 +87,7 @@ def texts(allowed: str, default: Any = REQUIRED, pattern: str = r"(?s).*") -> Fi
 
 
 def or_table(field: Field) -> Field:
-    """Return a field that also accepts a table of a field's values, by the names of hosts."""
+    """Extend a field so that it also accepts a table of values keyed by host name."""
 
     def accept(value: Any) -> Any:
         if isinstance(value, dict):
@@ -94,7 +98,7 @@ def or_table(field: Field) -> Field:
 
 
 def variables() -> Field:
-    """Return a field for environment variables, which are kept as pairs of name and value."""
+    """Return a field for environment variables, stored as (name, value) pairs."""
 
     def accept(value: Any) -> tuple[tuple[str, str], ...]:
         _require(isinstance(value, dict))
@@ -129,9 +133,9 @@ def network(default: str) -> Field:
 
 
 def absolute_path(default: Any = REQUIRED) -> Field:
-    """Return a field for a folder on a host.
+    """Return a field for an absolute path on a host.
 
-    Spaces and quotes are refused, as the path is written into other programs' files.
+    Spaces and quotes are rejected because the path is embedded in scripts and config files.
     """
     part = r"/(?!\.\.(/|$))[A-Za-z0-9._-]+"
     allowed = (
@@ -142,8 +146,10 @@ def absolute_path(default: Any = REQUIRED) -> Field:
 
 
 def size(default: int | str, minimum: int = 1) -> Field:
-    """Return a field for a size in bytes, a number or with a unit; "auto" too if that is the
-    default."""
+    """Return a field for a byte size with an optional unit.
+
+    It also accepts "auto" if that is the default.
+    """
     quantity: units.Quantity[int | str] = units.size(minimum)
     if default == "auto":
         quantity = quantity.or_word("auto", "auto")
@@ -158,10 +164,10 @@ def size(default: int | str, minimum: int = 1) -> Field:
 def read_table(
     where: str, table: Any, fields: Mapping[str, Field], problems: list[str]
 ) -> dict[str, Any]:
-    """Return the accepted values of one table, with defaults; add mistakes to `problems`.
+    """Validate a table and return its values with defaults applied. Append errors to `problems`.
 
-    A refused or missing value is left out of the result, so that checks across tables skip it and
-    do not report the same mistake again.
+    Invalid and missing values are omitted from the result, so that later checks do not report them
+    again.
     """
     if not isinstance(table, dict):
         problems.append(f"{where.removesuffix(':')} must be a table, got {table!r}.")
@@ -185,7 +191,7 @@ def read_table(
 
 
 def nearest(word: str, options: Iterable[str]) -> str:
-    """Return a hint for a word that is not one of `options`."""
+    """Return a hint that suggests the closest match for `word` and lists the valid options."""
     names = sorted(options)
     close = difflib.get_close_matches(word, names, n=1)
     choices = f"Choose from {', '.join(names)}." if names else "There are none to choose from."

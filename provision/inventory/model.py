@@ -1,8 +1,8 @@
-"""The inventory: `inventory.toml`, read whole and checked before any command runs.
+"""Load and validate `inventory.toml` before any command runs.
 
-All problems are collected, so that one run of a command shows everything to correct. The result is
-immutable. It derives the names of all folders, users and namespaces from the cluster's name:
-only what carries that name is ever removed.
+All errors are reported together, so the user can fix them in one pass. The resulting Inventory is
+immutable. Directory, user and namespace names all include the cluster name, and nothing without
+that name is ever removed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from provision.user_files.text_file import parse_toml, read_text
 
 
 class InventoryError(UsageError):
-    """The inventory has mistakes. `problems` has one line for each."""
+    """The inventory is invalid. `problems` contains one message per error."""
 
     kind = "inventory"
 
@@ -32,17 +32,22 @@ class InventoryError(UsageError):
         super().__init__("\n".join(problems))
 
 
-#: The number of hosts that a cluster on this machine has if its inventory lists none.
+#: The number of local hosts to create if the inventory does not list any.
 DEFAULT_HOSTS = 3
-#: The durability of the modes of replication that allow no other.
+#: Replication modes that require a specific durability setting.
 DURABILITY = {"wait": "aof", "raft": "log"}
 
 
 @dataclass(frozen=True)
 class ClusterSettings:
-    """provision/connect/placement.py replaces the `connection` "auto". It sets `one_user` if plain
-    processes cannot change their user, `fallback` to the reason against namespaces, and `written`
-    to the inventory's own addresses if hosts have got others. `disk` is in bytes, 0 for none."""
+    """The [cluster] table. `disk` is a size in bytes, or 0 for no disk image.
+
+    provision/connect/placement.py resolves `connection = "auto"` and fills in these fields:
+
+    - `one_user`: whether all processes must run as the current user.
+    - `fallback`: the reason why namespaces are unavailable.
+    - `written`: the original host addresses, if they were remapped to loopback addresses.
+    """
 
     name: str
     connection: str
@@ -58,8 +63,11 @@ class ClusterSettings:
 
 @dataclass(frozen=True)
 class RedisSettings:
-    """`compact_after` is in seconds, `checkpoint_seconds` too or "auto". `compact_bytes` is in
-    bytes, `max_memory`, of one Redis, too or "auto"."""
+    """The [redis] table.
+
+    `compact_after` is in seconds, and `max_memory` is in bytes per server. `checkpoint_seconds` and
+    `max_memory` can also be "auto".
+    """
 
     port: int
     replication: str
@@ -77,7 +85,7 @@ class RedisSettings:
 
 @dataclass(frozen=True)
 class RepairSettings:
-    """The background repair: its interval, 0 for no repair, and the rate at which it copies."""
+    """The [repair] table, which configures background repair. An interval of 0 disables it."""
 
     interval_seconds: int
     bytes_per_second: int
@@ -85,7 +93,7 @@ class RepairSettings:
 
 @dataclass(frozen=True)
 class WorkerSettings:
-    """`per_host` always run; up to `max_per_host` while a stream needs them."""
+    """The [workers] table. Streams can scale a host from `per_host` to `max_per_host` workers."""
 
     per_host: int
     max_per_host: int
@@ -97,7 +105,7 @@ class WorkerSettings:
 
 @dataclass(frozen=True)
 class JobSettings:
-    """Defaults of a job. `split_size` is "auto" or in bytes, `adopt_after` in seconds."""
+    """Default job settings. `split_size` is in bytes or "auto", and `adopt_after` in seconds."""
 
     tokenizer: str
     encoding_errors: str
@@ -106,13 +114,12 @@ class JobSettings:
     shared_files: bool
     adopt_after: int
     credentials: str
-    input: str = ""  # as typed: relative to the inventory's folder
+    input: str = ""  # unresolved, relative to the inventory's directory
 
 
 @dataclass(frozen=True)
 class RunSettings:
-    """The folder in which commands leave runs, and the number of runs that are kept; 0 keeps
-    all."""
+    """Where to store recorded runs and how many to keep. If `keep` is 0, all runs are kept."""
 
     folder: Path
     keep: int
@@ -120,9 +127,10 @@ class RunSettings:
 
 @dataclass(frozen=True)
 class Host:
-    """One host. `address` is in the cluster's network; sshd is reached at `ssh_address`.
+    """A host in the inventory. Cluster traffic uses `address`, and SSH uses `ssh_address`.
 
-    `user`, `port`, `identity_file` and `proxy_command` may be empty: then ssh_config decides.
+    If `user`, `port`, `identity_file` or `proxy_command` is empty, the value from ssh_config is
+    used.
     """
 
     name: str
@@ -148,14 +156,15 @@ class Inventory:
     programs: tuple[UserProgram, ...] = ()
 
     def programs_of(self, host: Host) -> list[UserProgram]:
-        """Return the user's own programs on a host."""
+        """Return the user programs that run on a host."""
         return [program for program in self.programs if host.name in program.hosts]
 
     @property
     def redis_hosts(self) -> tuple[Host, ...]:
-        """The hosts that run a Redis server: all of them, or the first one in single mode.
+        """The hosts that run a Redis server.
 
-        None if the cluster does not count.
+        This is normally every host, but only the first in single mode, and none if counting is
+        disabled.
         """
         if not self.cluster.counting:
             return ()
@@ -163,26 +172,26 @@ class Inventory:
 
     @property
     def replicas(self) -> tuple[Host, ...]:
-        """The hosts that give the replicas their names.
+        """The hosts that the replicas are named after.
 
-        In crdt mode each host has a replica. Other modes have one, named after the first host, even
-        if several servers form it.
+        In crdt mode, every host has a replica. The other modes have a single replica, which may
+        span several servers and is named after the first host.
         """
         return self.redis_hosts if self.redis.replication == "crdt" else self.redis_hosts[:1]
 
     @property
     def origins(self) -> tuple[Host, ...]:
-        """The hosts that run a driver: those with a Redis to enqueue into."""
+        """The hosts that run a driver. There is one driver per replica."""
         return self.replicas
 
     @property
     def repairing(self) -> tuple[Host, ...]:
-        """The hosts that repair their replica in the background; none if there is one replica."""
+        """The hosts that run background repair. Empty if there is only one replica."""
         on = self.repair.interval_seconds > 0 and len(self.replicas) > 1
         return self.replicas if on else ()
 
     def host(self, name: str) -> Host:
-        """Return the host of that name. Raises KeyError, with the nearest name."""
+        """Look up a host by name. Raises KeyError with a suggestion if it is not found."""
         for host in self.hosts:
             if host.name == name:
                 return host
@@ -190,15 +199,17 @@ class Inventory:
         raise KeyError(f'There is no host "{name}" in {self.path}. {nearest(name, names)}')
 
     def credentials(self) -> bytes:
-        """Return the lines NAME=VALUE of `[job] credentials`, which hosts get; b"" without one."""
+        """Return the `[job] credentials` file as NAME=VALUE lines, or b"" if none is set."""
         return read_credentials(self.job.credentials).encode() if self.job.credentials else b""
 
     def cluster_folder(self, host: Host) -> str:
         return f"{host.data}/{self.cluster.name}"
 
     def folder(self, host: Host) -> str:
-        """Return the host's data folder, which has etc/, log/, run/, redis/, jobs/, crash/ and
-        env."""
+        """Return the host's data directory.
+
+        It contains etc/, log/, run/, redis/, jobs/, crash/ and env.
+        """
         return f"{self.cluster_folder(host)}/{host.name}"
 
     def namespace(self, host: Host) -> str:
@@ -217,13 +228,13 @@ class Inventory:
         return self._user(f"fl-{self.cluster.name}-redis")
 
     def _user(self, name: str) -> str:
-        """Return a system user that provision makes on hosts; root if no other can exist there."""
+        """Return `name`, or "root" if this cluster cannot create system users."""
         in_own_namespaces = self.cluster.connection == "netns" and is_only_user()
         return "root" if self.cluster.one_user or in_own_namespaces else name
 
 
 def load(path: str | Path) -> Inventory:
-    """Read and check an inventory. Raises InventoryError with all its mistakes."""
+    """Load and validate an inventory. Raises InventoryError listing every problem found."""
     path = Path(path)
     try:
         document = parse_toml(read_text(path), str(path))
@@ -292,12 +303,12 @@ def _read_hosts(
 
 
 def _host_count_error(wanted: int, cluster: dict[str, Any], listed: object) -> str:
-    """Return why a cluster cannot have a number of hosts in place of [[hosts]], or ""."""
+    """Validate the `[cluster] hosts` count. Return an error message, or "" if it is valid."""
     if cluster.get("connection") == "ssh":
         return "Each SSH host needs its own [[hosts]] table. Remove this setting."
     if listed is not None:
         return "A host count cannot be combined with [[hosts]] tables. Remove one or the other."
-    # The network, its broadcast and the switch have an address each.
+    # The network, broadcast and switch addresses are reserved.
     if (subnet := cluster.get("subnet")) and wanted > (room := subnet.num_addresses - 3):
         return f"The subnet {subnet} only has room for {room} hosts. Choose a larger subnet."
     return ""
@@ -331,7 +342,7 @@ def _build(
         repair=RepairSettings(**tables["repair"]),
         workers=WorkerSettings(**workers),
         job=JobSettings(**job),
-        # Unlike other paths it is relative to the command's current folder.
+        # Unlike other paths, this one is relative to the current directory.
         runs=RunSettings(resolve(tables["runs"]["folder"], Path()), tables["runs"]["keep"]),
         hosts=tuple(Host(**host) for host in hosts),
         programs=programs,

@@ -1,4 +1,4 @@
-"""`[[programs]]` of an inventory: the user's own programs, which run on hosts as workers do."""
+"""Parse the inventory's `[[programs]]` tables, which define user programs to run on the hosts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from provision.inventory import command_lines, fields
 from provision.inventory.schema import NAME, NAME_ALLOWED
 
-#: The keys that may differ between hosts: `command.h1`, and `command.others` for the rest.
+#: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
 BY_HOST = {
     "command": fields.text(r"(?s).*\S.*", "a command line"),
     "init": fields.text(r"(?s).*", "a command line", default=""),
@@ -21,7 +21,7 @@ BY_HOST = {
     ),
 }
 OTHERS, RUN = "others", "run:"
-#: A name, extras and versions: nothing that pip would take for an option, a file or a URL.
+#: Allow only a name, extras and versions, so that pip never sees an option, file or URL.
 _NAME, _VERSION = r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?", r" *([=!~<>]=|[<>]) *\d[\w.!+*]* *"
 PACKAGE = (
     rf"(?a)(?!.*\.(whl|zip|tar|gz|tgz|bz2|xz)\b){_NAME}(\[{_NAME}(, ?{_NAME})*\])?"
@@ -35,14 +35,15 @@ TABLE = {
     "environment": fields.variables(),
     "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), PACKAGE),
 }
-#: Names of faultline's own processes, groups and logs; and those that only counting needs.
+#: Names reserved for faultline's processes, groups and logs. SERVERS are reserved only when
+#: counting is enabled.
 RESERVED = re.compile("driver|repair|commands|scaler|supervisord|(extra-)?workers?(-.*)?")
 SERVERS = ("redis", "sentinel")
 
 
 @dataclass(frozen=True)
 class Role:
-    """A program's commands on one host, as the inventory has them. `init` and `ready` may be ""."""
+    """A program's unexpanded commands for one host. `init` and `ready` may be empty."""
 
     host: str
     command: str
@@ -51,7 +52,7 @@ class Role:
 
     @property
     def lines(self) -> dict[str, str]:
-        """The command lines that it has, by key."""
+        """The non-empty command lines, keyed by "command", "init" or "ready"."""
         check = self.ready.removeprefix(RUN) if self.ready.startswith(RUN) else ""
         lines = {"command": self.command, "init": self.init, "ready": check}
         return {key: line for key, line in lines.items() if line.strip()}
@@ -59,7 +60,7 @@ class Role:
 
 @dataclass(frozen=True)
 class UserProgram:
-    """One program, with a role for each of its hosts."""
+    """A user-defined program, with one Role for each host it runs on."""
 
     name: str
     roles: tuple[Role, ...]
@@ -76,14 +77,14 @@ class UserProgram:
 
     @property
     def lines(self) -> list[tuple[str, str]]:
-        """All different command lines, each after its key."""
+        """The distinct (key, command line) pairs across all hosts."""
         return list(dict.fromkeys(pair for role in self.roles for pair in role.lines.items()))
 
 
 def read_programs(
     tables: Any, hosts: list[dict[str, Any]], problems: list[str], *, counting: bool = True
 ) -> tuple[UserProgram, ...]:
-    """Return the programs of an inventory; add mistakes to `problems`."""
+    """Parse the `[[programs]]` tables, appending any errors to `problems`."""
     if not isinstance(tables, list):
         problems.append(
             "[programs] must be an array of tables. Start each program with [[programs]]."
@@ -103,7 +104,7 @@ def read_programs(
             found.append(f'The name "{name}" is reserved by faultline. Choose another{advice}.')
         if name in programs:
             found.append(f'The name "{name}" is already used by another program.')
-        if host_names:  # or their mistake was reported
+        if host_names:  # if empty, an error has already been reported
             roles = _roles(values, host_names, found)
             others = {key: values[key] for key in ("files", "environment", "pip")}
             programs[name] = UserProgram(name, roles, **others)
@@ -144,9 +145,10 @@ def _command_errors(program: UserProgram, hosts: list[str]) -> Iterator[str]:
 
 
 def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
-    """Yield a problem for each command line that is meant for a shell.
+    """Yield an error for each command line that uses unquoted shell syntax.
 
-    Only provision refuses these: other commands still reach a cluster that runs with such a line.
+    Only `fab provision` checks this, so that other commands keep working on a cluster that is
+    already running.
     """
     for program in programs:
         for key, line in program.lines:

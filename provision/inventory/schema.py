@@ -1,11 +1,11 @@
-"""The tables and keys of an inventory, with what each allows and its default."""
+"""The inventory schema: all tables and keys, with their valid values and defaults."""
 
 from __future__ import annotations
 
 from provision.inventory import fields
 
 DEFAULT_DATA = "/var/lib/faultline"
-#: The values of `connection` whose hosts are on this machine.
+#: The connection types that run hosts on this machine.
 LOCAL = ("auto", "netns", "loopback")
 NAME = r"[a-z][a-z0-9-]{0,11}"
 NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
@@ -14,14 +14,14 @@ TABLES: dict[str, dict[str, fields.Field]] = {
     "cluster": {
         "name": fields.text(NAME, NAME_ALLOWED),
         "connection": fields.choice("auto", "netns", "loopback", "ssh", default="auto"),
-        "python": fields.absolute_path(default=""),  # without one: the first that is found
+        "python": fields.absolute_path(default=""),  # default: detected automatically
         "subnet": fields.network("198.18.0.0/24"),
         "known_hosts": fields.text(r".+", "a path", default="~/.ssh/known_hosts"),
-        # A number of hosts on this machine, in place of [[hosts]].
+        # The number of local hosts, as a shorthand for [[hosts]] tables.
         "hosts": fields.number(1, 253, default=None),
-        # false: no Redis, workers and drivers, only programs of the user's own.
+        # If false, run only user programs, without Redis, workers or drivers.
         "counting": fields.boolean(default=True),
-        # The size of an image for each host's data; without one they are on the machine's disk.
+        # The size of each host's disk image. By default, hosts use the machine's disk directly.
         "disk": fields.size(0, minimum=64 << 20),
     },
     "redis": {
@@ -34,10 +34,10 @@ TABLES: dict[str, dict[str, fields.Field]] = {
             default="crdt",
         ),
         "sentinel_port": fields.number(1, 65535, default=26379),
-        "server": fields.absolute_path(default=""),  # without one: the system's
+        "server": fields.absolute_path(default=""),  # default: the system's Redis
         "raft_server": fields.absolute_path(default=""),
         "raft_module": fields.absolute_path(default=""),
-        # Without one: "aof" in wait mode, "log" in raft mode (and only there), else "checkpoint".
+        # Defaults to "aof" in wait mode and "checkpoint" otherwise. Raft mode always uses "log".
         "durability": fields.choice("none", "checkpoint", "aof", default=None),
         "checkpoint_seconds": fields.number(1, 86400, default="auto"),
         "aof_fsync": fields.choice("everysec", "always", default="everysec"),
@@ -51,11 +51,11 @@ TABLES: dict[str, dict[str, fields.Field]] = {
     },
     "workers": {
         "per_host": fields.number(1, 256, default=2),
-        # Without one: `per_host`.
+        # Defaults to `per_host`.
         "max_per_host": fields.number(1, 256, default=None),
         "lease_seconds": fields.number(1, 3600, default=5),
         "max_deliveries": fields.number(1, 1000, default=10),
-        # Without one: in wait mode a majority of the servers, else 1.
+        # Defaults to a majority of the servers in wait mode, and to 1 otherwise.
         "write_quorum": fields.number(1, 64, default=None),
         "user": fields.text(
             r"([a-z_][a-z0-9_-]{0,31})?",
@@ -82,7 +82,7 @@ TABLES: dict[str, dict[str, fields.Field]] = {
     },
 }
 HOST = {"name": fields.text(NAME, NAME_ALLOWED), "address": fields.address()}
-# A namespace's name is fl-<cluster>-<host>. It can be parsed only if the host has no hyphen.
+# Namespaces are named fl-<cluster>-<host>, so a hyphen in a host name would be ambiguous.
 NETNS_HOST = HOST | {
     "name": fields.text(
         r"[a-z][a-z0-9]{0,11}", "1 to 12 lowercase letters or digits, starting with a letter"

@@ -1,7 +1,8 @@
-"""Quantities as people write them, in options and in the inventory: one meaning each. Pure.
+"""Parse the sizes, durations and other quantities used in options and in the inventory.
 
-A size is bytes, or MB (10^6 bytes), MiB (2^20) and the like. A duration is seconds, or has a unit:
-50ms, 90s, 20m, 1h, 7d. Percentages and shares may end in %.
+Sizes are in bytes unless they have a unit such as MB (10^6 bytes) or MiB (2^20). Durations are in
+seconds unless they have a unit, as in 50ms, 90s, 20m, 1h or 7d. Percentages and fractions may end
+in %.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from typing import Generic, TypeVar
 
 from provision.reporting.exit_codes import UsageError
 
-#: An option as typed in; None if it was left out.
+#: A raw option value, or None if omitted.
 TextOption = str | None
-#: A quantity as typed in, or as a program has it; None if it was left out.
+#: A quantity from the command line or the Python API, or None if omitted.
 QuantityOption = str | float | timedelta | None
-#: Items in one text or in a list; None if they were left out.
+#: A list or a delimited string, or None if omitted.
 ListOption = str | float | PathLike[str] | Iterable[object] | None
 
 T_co = TypeVar("T_co", covariant=True)
@@ -30,37 +31,41 @@ NUMBER = re.compile(r"((?:[0-9]+\.?|[0-9]*\.[0-9]+)(?:e[+-]?[0-9]+)?)\s*([a-z%]*
 SIZES = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9}
 SIZES |= {"kib": 2**10, "mib": 2**20, "gib": 2**30}
 DURATIONS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
-#: The largest size, bytes, and the longest duration, seconds.
+#: The maximum size in bytes and the maximum duration in seconds.
 LARGEST, LONGEST = 1 << 40, 365 * 86400.0
 
 
 @dataclass(frozen=True)
 class Quantity(Generic[T_co]):
-    """`parse` returns the value of a text or raises ValueError; `allowed` says what it takes."""
+    """A parser for one kind of option value.
+
+    `parse` converts a string or raises ValueError. `allowed` is a noun phrase that completes the
+    error message "X must be ...".
+    """
 
     parse: Callable[[str], T_co]
     allowed: str
 
     def option(self, name: str, given: QuantityOption) -> T_co:
-        """Return the value of an option. Raises UsageError."""
+        """Parse an option's value. Raises UsageError if it is invalid."""
         try:
             return self.parse(str(given))
         except ValueError:
             raise UsageError(f"{name} must be {self.allowed}, got {str(given)!r}.") from None
 
     def optional(self, name: str, given: QuantityOption, default: W) -> T_co | W:
-        """Return the value of an option, or ``default`` if it was left out. Raises UsageError."""
+        """Parse an option's value, or return ``default`` if it was omitted. Raises UsageError."""
         return default if given is None else self.option(name, given)
 
     def or_word(self, word: str, value: W) -> Quantity[T_co | W]:
-        """Return a quantity that also accepts a word, which stands for `value`."""
+        """Return a parser that also accepts the keyword `word` and converts it to `value`."""
         return Quantity(
             lambda text: value if text == word else self.parse(text), f"{word!r} or {self.allowed}"
         )
 
 
 def listed(given: ListOption, separator: str | None = ",") -> list[str]:
-    """Return the items of `h1,h2` or of ["h1", "h2"]. Without a separator a text is one item."""
+    """Normalize "h1,h2" or ["h1", "h2"] to a list. If `separator` is None, do not split."""
     is_one = isinstance(given, str) or not isinstance(given, Iterable)
     items = [] if given is None else [str(given)] if is_one else map(str, given)  # type: ignore[arg-type]
     if separator is None:
@@ -69,12 +74,12 @@ def listed(given: ListOption, separator: str | None = ",") -> list[str]:
 
 
 def one_of(*words: str) -> Quantity[str]:
-    """Accept one of these words."""
+    """Return a parser that accepts only the given words."""
     return Quantity(lambda text: words[words.index(text)], f"one of {', '.join(words)}")
 
 
 def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
-    """Accept a whole number; both ends of the range are allowed."""
+    """Return a parser for integers in an inclusive range."""
     limits = f"of at least {minimum}" if maximum is None else f"between {minimum} and {maximum}"
     return Quantity(
         lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), f"an integer {limits}"
@@ -82,7 +87,7 @@ def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
 
 
 def number(minimum: float, maximum: float) -> Quantity[float]:
-    """Accept a number that may have a fraction."""
+    """Return a parser for decimal numbers in an inclusive range."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1}, minimum, maximum),
         f"a number between {minimum:.15g} and {maximum:.15g}",
@@ -90,7 +95,7 @@ def number(minimum: float, maximum: float) -> Quantity[float]:
 
 
 def size(minimum: int = 1) -> Quantity[int]:
-    """Accept a size, in bytes."""
+    """Return a parser that converts a size such as 64MiB to bytes."""
     return Quantity(
         lambda text: int(_number(text, WHOLE, SIZES, minimum, LARGEST)),
         f"a size between {_describe_size(minimum)} and {_describe_size(LARGEST)} (a whole number"
@@ -99,7 +104,7 @@ def size(minimum: int = 1) -> Quantity[int]:
 
 
 def duration(minimum: float, maximum: float = LONGEST) -> Quantity[float]:
-    """Accept a duration, in seconds."""
+    """Return a parser that converts a duration such as 20m to seconds."""
     limits = f"between {describe_duration(minimum)} and {describe_duration(maximum)}"
     return Quantity(
         lambda text: _number(text, NUMBER, DURATIONS, minimum, maximum),
@@ -108,7 +113,7 @@ def duration(minimum: float, maximum: float = LONGEST) -> Quantity[float]:
 
 
 def percent(minimum: float, maximum: float) -> Quantity[float]:
-    """Accept a percentage: 50 or 50%."""
+    """Return a parser for percentages, written as 50 or 50%."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1, "%": 1}, minimum, maximum),
         f"a percentage between {minimum:g} and {maximum:g}",
@@ -116,7 +121,7 @@ def percent(minimum: float, maximum: float) -> Quantity[float]:
 
 
 def share() -> Quantity[float]:
-    """Accept a part of one: 0.25 or 25%."""
+    """Return a parser for fractions between 0 and 1, written as 0.25 or 25%."""
     return Quantity(
         lambda text: _number(text, NUMBER, {"": 1, "%": 0.01}, 0, 1),
         "a number between 0 and 1 or a percentage between 0% and 100%",
@@ -124,7 +129,7 @@ def share() -> Quantity[float]:
 
 
 def describe_duration(seconds: float) -> str:
-    """Format a duration in the largest unit that needs no fraction: 0.05 is 50ms."""
+    """Format a duration in the largest unit that divides it evenly, such as 50ms or 2h."""
     if seconds > 86400 and seconds % 86400 == 0:
         return f"{seconds // 86400:.0f}d"
     for unit, length in (("h", 3600), ("m", 60), ("s", 1)):

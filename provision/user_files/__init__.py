@@ -1,1 +1,1 @@
-"""Read and write the files that users name, safely even as root. Runs on the controller."""
+"""Read and write user-specified files safely, even as root. Runs on the controller."""

@@ -1,8 +1,8 @@
-"""Write files with the rights of the user in whose folder they lie.
+"""Drop root privileges when writing to another user's directory.
 
-With `sudo fab` the folder of runs lies in a user's own folder. Root must not follow a path there,
-because the user may put links into it; and new files should belong to the user, who can then remove
-them without sudo.
+With `sudo fab`, runs are saved in a directory that belongs to a regular user. Writing there as root
+is unsafe, because the user could plant symlinks. New files should also belong to that user, so that
+they can be deleted without sudo.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from provision.own_namespaces import is_only_user
 
 @contextmanager
 def acting_as_owner(path: Path) -> Iterator[None]:
-    """If root, act as the first user other than root who owns a part of the path."""
+    """If running as root, temporarily switch to the first non-root owner along `path`."""
     if (owner := other_owner(path)) is None:
         yield
         return
@@ -34,7 +34,10 @@ def acting_as_owner(path: Path) -> Iterator[None]:
 
 
 def other_owner(path: Path) -> os.stat_result | None:
-    """Return the status of the part of a path as whose owner root acts; None for others."""
+    """Return the stat result of the first path component that root does not own.
+
+    Return None if there is no such component, or if this process cannot switch users.
+    """
     if os.geteuid() != 0 or is_only_user():
         return None
     absolute = path.absolute()

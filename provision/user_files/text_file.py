@@ -1,4 +1,4 @@
-"""Text files that people write, such as an inventory: read alike however an editor saved them."""
+"""Read hand-written text files, such as inventories, in any Unicode encoding or newline style."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from provision.reporting.exit_codes import UsageError
 
-#: The marks at the beginning of files that are not UTF-8. UTF-32's begins with that of UTF-16.
+#: Byte order marks. UTF-32 must come first, because its mark starts with the UTF-16 one.
 _MARKS = {
     codecs.BOM_UTF32_LE: "utf-32",
     codecs.BOM_UTF32_BE: "utf-32",
@@ -20,9 +20,9 @@ _MARKS = {
 
 
 def read_text(path: str | Path) -> str:
-    """Return a file's text with lines that end in \\n, and without byte order mark.
+    """Read a text file, normalizing newlines and removing any byte order mark.
 
-    Raises OSError, and UsageError with file, line and remedy if the file is not Unicode.
+    Raises OSError if the file cannot be read, or UsageError if it cannot be decoded.
     """
     content = Path(path).read_bytes()
     encoding = next(
@@ -43,7 +43,7 @@ def read_text(path: str | Path) -> str:
 
 
 def parse_toml(text: str, name: str) -> dict[str, Any]:
-    """Return the content of a TOML file called `name`. Raises UsageError, which shows the line."""
+    """Parse TOML from the file `name`. Raises UsageError, quoting the line, if it is invalid."""
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

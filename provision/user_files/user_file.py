@@ -1,7 +1,7 @@
-"""Write a file whose place the user has chosen. Only a regular file is ever replaced.
+"""Atomically write a file to a path chosen by the user.
 
-The content is renamed into place once it is whole. A rename would also replace a link, a device or
-a pipe by a file: so a link is followed, and the others are refused.
+The content is written to a temporary file and renamed into place. Because a rename would overwrite
+anything at that path, symlinks are resolved first, and devices and pipes are rejected.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from provision.user_files.owner import acting_as_owner
 
 
 def require_regular(path: Path) -> None:
-    """Raise UsageError if the path leads to something that is no regular file."""
+    """Raise UsageError if the path exists but is not a regular file."""
     try:
         if not stat.S_ISREG(path.stat().st_mode):
             raise UsageError(
@@ -25,12 +25,12 @@ def require_regular(path: Path) -> None:
             )
     except FileNotFoundError:
         return
-    except OSError as error:  # such as links in a circle
+    except OSError as error:  # for example, a symlink loop
         raise UsageError(f"{path}: {error.strerror}") from None
 
 
 def write(path: Path, content: bytes) -> None:
-    """Replace a file durably, and keep its permissions. Raises UsageError, OSError."""
+    """Replace a file durably, preserving its permissions. Raises UsageError or OSError."""
     require_regular(path)
     if path.is_symlink():
         with acting_as_owner(path):  # root must not write where another user's link points
@@ -50,7 +50,7 @@ def write(path: Path, content: bytes) -> None:
     finally:
         with suppress(OSError):
             unfinished.unlink()
-    # Sync the folder as well: else a power cut may lose the file's name.
+    # Sync the directory too, or a power cut could undo the rename.
     folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(folder)

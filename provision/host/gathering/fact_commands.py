@@ -16,13 +16,13 @@ from provision.host.gathering.facts import Fact
 from provision.host.layout import ROSTER
 from provision.inventory.model import Host, Inventory
 
-#: Prints the machine's memory and its control group's limit (cgroup v2, v1), in bytes.
+#: Prints the machine's total memory and its cgroup limit (v2 or v1), in bytes.
 MEMORY = (
     "while read -r key kib _; do [ $key = MemTotal: ] && echo $((kib * 1024)); done </proc/meminfo;"
     " cat /sys/fs/cgroup/memory.max /sys/fs/cgroup/memory/memory.limit_in_bytes"
 )
-# A folder is ours if root owns it, and it has a mark, is empty, or has files of a version without
-# marks.
+# A directory is ours if root owns it and it is marked, empty, or was created by an older version
+# that did not write marker files.
 OURS = f"""
 ours() {{
     [ "$(stat -c %u "$1")" = "$(id -u)" ] || return 1
@@ -32,9 +32,9 @@ ours() {{
         || ls "$1"/env/*/.complete >/dev/null 2>&1
 }}
 """
-# Redis' log message once it has read its saved data.
+# What Redis logs once it has loaded its saved data.
 LOADED = "Ready to accept connections"
-# Redis' log messages when it ends because it cannot read its saved data.
+# What Redis logs when it exits because its saved data is unreadable.
 DAMAGED = (
     "-e 'Wrong signature' -e 'RDB ERROR DETECTED' -e 'Internal error in RDB'"
     " -e 'reading the append only file' -e 'Unable to obtain the AOF file'"
@@ -54,11 +54,11 @@ def needed_programs(inventory: Inventory) -> list[str]:
 
 
 def machine_facts(inventory: Inventory) -> list[Fact]:
-    """Return the facts that hosts on one machine share, about the programs that they run."""
+    """Return the facts about installed software, which are the same for all hosts on a machine."""
     python, server = server_commands.python(inventory), server_commands.server(inventory)
     missing = system_programs.missing_script(needed_programs(inventory), python, server)
     return [
-        # Where root is the only user, it cannot install packages.
+        # Single-user clusters do not have the privileges to install packages.
         Fact("may_install", "command -v apt-get" if inventory.redis_user != "root" else ":", bool),
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", missing, facts.lines),
@@ -70,7 +70,7 @@ def machine_facts(inventory: Inventory) -> list[Fact]:
 
 
 def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list[Fact]:
-    """Return all facts about one host; `managed` are the paths that provisioning controls."""
+    """Return the facts to gather from a host. `managed` lists the paths to inspect."""
     folder = inventory.folder(host)
     paths = " ".join(shlex.quote(path) for path in managed)
     python, etc = f"{folder}/env/bin/python", f"{folder}/etc"
@@ -134,10 +134,12 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
 
 
 def disk_script(folder: str) -> str:
-    """Return a script that prints words about a host's own disk.
+    """Return a script that prints keywords describing the state of a host's disk.
 
-    `loop`: the kernel has loop devices. `image`, and its size: there is one. `mounted`: it is.
-    `linked`: it holds all data.
+    - `loop`: the kernel supports loop devices.
+    - `image`, followed by its size: the disk image exists.
+    - `mounted`: the image is mounted.
+    - `linked`: all data has been moved to the image.
     """
     links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
     return (
@@ -148,15 +150,15 @@ def disk_script(folder: str) -> str:
 
 
 def foreign_script(*folders: str) -> str:
-    """Return a script that prints the folders that exist but were not made by provision."""
+    """Return a script that prints any of `folders` that exist but were not created by us."""
     return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
 
 
 def is_damaged(folder: str) -> str:
-    """Return a shell command that succeeds if Redis' last complete start failed on unreadable data.
+    """Return a shell command that tests whether Redis last failed to start due to corrupt data.
 
-    A start that is still running proves nothing: supervisord may be trying again. Data that another
-    server wrote are not damaged.
+    A start that is still in progress is ignored, because supervisord may be retrying. Data written
+    by an incompatible server does not count as corrupt.
     """
     return (
         f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"
@@ -165,9 +167,9 @@ def is_damaged(folder: str) -> str:
 
 
 def is_foreign(folder: str) -> str:
-    """Return a shell command that succeeds if Redis cannot read what a newer Redis or Valkey saved.
+    """Return a shell command that tests whether the data was saved by Valkey or a newer Redis.
 
-    Redis takes the first bytes of Valkey's files for damage.
+    This checks the file header too, because Redis reports Valkey's files as corrupt.
     """
     log = f"tail -n 50 {folder}/log/redis.log"
     saved = f"{folder}/redis/dump.rdb {folder}/redis/appendonlydir/*.rdb"
@@ -178,9 +180,9 @@ def is_foreign(folder: str) -> str:
 
 
 def redis_failure(folder: str) -> str:
-    """Return a shell command that prints the end of Redis' log, and fails.
+    """Return a shell command that prints the tail of the Redis log and exits with an error.
 
-    If Redis cannot read its data, it also prints what to do.
+    If Redis cannot read its data, the command also suggests a fix.
     """
     return (
         f"{{ tail -n 5 {folder}/log/redis.log >&2; {is_damaged(folder)} &&"
@@ -191,9 +193,9 @@ def redis_failure(folder: str) -> str:
 
 
 def unused_script(cluster_folder: str) -> str:
-    """Return a script that prints the complete environments that no host and no process uses.
+    """Return a script that lists installed Python environments that are no longer in use.
 
-    Hosts name theirs by a link, processes on their command line.
+    An environment is in use if a host links to it or it appears in a process's command line.
     """
     return (
         f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"

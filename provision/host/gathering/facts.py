@@ -1,8 +1,8 @@
-"""Facts about a host: one shell command and one parser for each.
+"""Facts about a host, each defined by a shell command and a parser.
 
-All facts of a host take one round trip: their commands are joined into one script, which prints a
-marker line before each answer. Parsers are pure, and nothing here changes a host. The agent
-adds the facts about programs, ports and faults (provision/agent/inspection.py).
+To gather all facts in one round trip, the commands are joined into a script that prints a marker
+line before each output. Nothing here modifies the host. Facts about programs, ports and faults come
+from the agent (provision/agent/inspection.py).
 """
 
 from __future__ import annotations
@@ -23,8 +23,11 @@ GATHER_SECONDS = 300  # an emulated machine needs more than a minute
 
 @dataclass(frozen=True)
 class PathFact:
-    """A path that exists. `kind`: file, directory, link or other; `mode`: octal, as in "640";
-    `target`: a link's; `sha256`: a file's, in hexadecimal."""
+    """Metadata for an existing path.
+
+    `kind` is "file", "directory", "link" or "other", and `mode` is an octal string such as "640".
+    Links also have a `target`, and files have a `sha256` hex digest.
+    """
 
     kind: str
     mode: str
@@ -36,7 +39,7 @@ class PathFact:
 
 @dataclass(frozen=True)
 class UserFact:
-    """A user that exists: its primary group, the comment in the user database, and its number."""
+    """An existing user's primary group, passwd comment and UID."""
 
     group: str
     comment: str
@@ -45,23 +48,34 @@ class UserFact:
 
 @dataclass(frozen=True)
 class Facts:
-    """The facts about one host. Versions are (major, minor, patch), () when the program is missing.
+    """The observed state of one host.
 
-    `may_install`: provision can install packages. `package_manager`: a key of
-    system_programs.INSTALL, or "". `missing`: needed programs that are not there. `server`: the
-    path of the Redis server, `redis` its version. `server_problems`: what is wrong with the server,
-    or with the module of a Raft cluster, that the inventory names. `environments`: complete Python
-    environments; the `unused_environments` have no link and no process. `memory`: bytes that
-    processes may use, 0 if unknown. `pending`: programs that must still restart. `programs`: states
-    by name, None when supervisord does not run in the host's network. `damaged`: Redis ended
-    because it could not read its data. `library`: the answer of `wc.cli.redis_admin check`.
-    `foreign`: existing folders at our paths that provision did not make. `exposed`: the folder of
-    all clusters and those above it, if non-root users can change them. `roster`: the cluster's
-    hosts by name, as earlier runs noted them. `append_only`: `appendonly` in redis.conf, yes or no;
-    "" without that file. `not_ready`: the user's programs that are not ready. `faults`: the
-    active ones. `redis_users`: the users in users.acl. `config`: wc.json. `stale`: the host was
-    changed after the facts were gathered. `is_root`: commands run as root, and so can give files
-    away. `server_version`: as in "Redis 7.0". `disk`: the words that `disk_script` prints.
+    Versions are (major, minor, patch) tuples, or () if the program is missing.
+
+    - `is_root`: whether commands run as root and can change file ownership.
+    - `memory`: the memory available to processes in bytes, or 0 if unknown.
+    - `may_install`: whether provisioning can install packages.
+    - `package_manager`: a key of system_programs.INSTALL, or "".
+    - `missing`: required programs that are not installed.
+    - `server`, `redis`: the Redis server's path and version.
+    - `server_version`: its name and release, such as "Redis 7.0".
+    - `server_problems`: problems with the server, Raft module or Python set in the inventory.
+    - `environments`: fully installed Python environments.
+    - `unused_environments`: environments that no link or process refers to.
+    - `pending`: programs that still need a restart.
+    - `programs`: each program's state, or None if supervisord is not running in the host's network.
+    - `damaged`: whether Redis exited because it could not read its data.
+    - `library`: the output of `wc.cli.redis_admin check`.
+    - `faults`: the active faults.
+    - `not_ready`: user programs that are not ready.
+    - `foreign`: directories at our paths that provisioning did not create.
+    - `exposed`: which of the base directory and its parents non-root users can modify.
+    - `roster`: the cluster's hosts by name, as recorded by earlier runs.
+    - `append_only`: the `appendonly` value in redis.conf, or "" if the file is missing.
+    - `redis_users`: the users in users.acl.
+    - `config`: the contents of wc.json.
+    - `disk`: the keywords printed by `disk_script`.
+    - `stale`: whether the host has changed since these facts were gathered.
     """
 
     python: tuple[int, ...] = ()
@@ -82,7 +96,7 @@ class Facts:
     environments: frozenset[str] = frozenset()
     unused_environments: frozenset[str] = frozenset()
     pending: frozenset[str] = frozenset()
-    listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, its folder
+    listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, directory
     programs: dict[str, str] | None = None
     damaged: bool = False
     library: dict[str, Any] = field(default_factory=dict)
@@ -100,7 +114,7 @@ class Facts:
 
 @dataclass(frozen=True)
 class Fact:
-    """A command, and the parser of its output. `name` is the attribute of Facts with the result."""
+    """A shell command and a parser for its output. `name` is the Facts attribute to set."""
 
     name: str
     command: str
@@ -113,7 +127,7 @@ def version(text: str) -> tuple[int, ...]:
 
 
 def product(text: str) -> str:
-    """Return a server's name and release from its `--version`: "Valkey 8.1"; "" without one."""
+    """Parse `--version` output into a string such as "Valkey 8.1", or "" if it has no version."""
     match = re.search(r"v=(\d+\.\d+)", text)
     return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
 
@@ -123,7 +137,7 @@ def lines(text: str) -> tuple[str, ...]:
 
 
 def least(text: str) -> int:
-    """Return the smallest of the lines that are numbers; 0 without any."""
+    """Return the smallest integer that appears on a line by itself, or 0 if there is none."""
     return min((int(line) for line in text.splitlines() if line.isdigit()), default=0)
 
 
@@ -132,15 +146,15 @@ def words(text: str) -> frozenset[str]:
 
 
 def users(text: str) -> dict[str, UserFact]:
-    """Parse lines of `name|group|number|comment`."""
+    """Parse lines in the format `name|group|uid|comment`."""
     rows = [line.split("|", 3) for line in text.splitlines() if line]
     return {name: UserFact(group, comment, uid) for name, group, uid, comment in rows}
 
 
 def paths(text: str) -> dict[str, PathFact]:
-    """Parse lines of find, `path|type|mode|owner|group|target`, then lines of sha256sum.
+    """Parse `find` output (`path|type|mode|owner|group|target`) followed by `sha256sum` output.
 
-    A link to the host's own disk stands for the folder there.
+    A symlink into the host's disk image is reported as the directory it points to.
     """
     kinds = {"f": "file", "d": "directory", "l": "link"}
     facts: dict[str, PathFact] = {}
@@ -158,7 +172,7 @@ def paths(text: str) -> dict[str, PathFact]:
 
 
 def library(text: str) -> dict[str, Any]:
-    """Parse a JSON object; {} if the command failed, as before the environment is installed."""
+    """Parse a JSON object, or return {} if the command failed, as it does on a new host."""
     try:
         answer = json.loads(text)
     except ValueError:
@@ -167,7 +181,7 @@ def library(text: str) -> dict[str, Any]:
 
 
 def roster(text: str) -> dict[str, dict[str, Any]]:
-    """Merge JSON objects {"hosts": [{"name", ...}]}, one a line; skip all other lines."""
+    """Merge rosters (one JSON object per line) into a dict by host name, skipping bad lines."""
     hosts: dict[str, dict[str, Any]] = {}
     for line in text.splitlines():
         entries = library(line).get("hosts", [])
@@ -176,7 +190,7 @@ def roster(text: str) -> dict[str, dict[str, Any]]:
 
 
 def gather(connector: Connector, facts: Iterable[Fact], *, outside: bool = False) -> Facts:
-    """Get all facts of a host in one round trip. Raises ConnectorError."""
+    """Gather facts from a host in one round trip. Raises ConnectorError."""
     facts = list(facts)
     lines = []
     for fact in facts:

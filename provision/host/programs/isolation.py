@@ -1,6 +1,6 @@
-"""The words before a command that give it a host's own name, user and shared memory.
+"""Command prefixes that give a process a per-host hostname, user and shared memory.
 
-provision/agent/programs/isolation.py carries them out.
+The host side is in provision/agent/programs/isolation.py.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from provision.inventory.model import Host, Inventory
 
 
 def for_programs(inventory: Inventory, host: Host) -> list[str]:
-    """Return the words before one of the user's own programs, for root on its host."""
+    """Return the command prefix that isolates a user program. It must be run as root."""
     python = f"{inventory.folder(host)}/env/bin/python"
     memory = [] if _mentions(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
     settings = [*_settings(inventory, host), *memory, "user"]
@@ -21,9 +21,9 @@ def for_programs(inventory: Inventory, host: Host) -> list[str]:
 
 
 def for_commands(inventory: Inventory, host: Host) -> list[str]:
-    """Return the words before a person's command on a host of this machine.
+    """Return the command prefix that isolates an ad hoc command on a local host.
 
-    They run this version's file: the host may have an older one.
+    It uses the controller's copy of the script, because the host's may be outdated.
     """
     if not abilities(inventory).has_namespace:
         return []
@@ -40,5 +40,5 @@ def _settings(inventory: Inventory, host: Host) -> list[str]:
 
 
 def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
-    """Return True if the inventory names a folder for this host: then it must stay in sight."""
+    """Return True if the host's settings mention `folder`, in which case it must stay visible."""
     return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))

@@ -1,7 +1,8 @@
-"""Wait until the user's own programs are ready on their hosts (provision/agent/programs/ready.py).
+"""Wait for user programs to become ready (see provision/agent/programs/ready.py).
 
-A program that ends again and again may be broken, or may wait for a peer. So all hosts are watched
-together, and the wait ends early only when no other program is likely to help it.
+A program that keeps exiting may be broken, or it may just need a peer that is not up yet. We
+therefore watch all hosts together, and give up early only when the program is unlikely to be
+waiting for another one.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import UserProgram
 
-#: Time limit for programs to be ready, and the time between two looks at all hosts, seconds.
+#: The readiness timeout and the polling interval, in seconds.
 READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
-#: A program is broken if it ends for the third time, or later, this many seconds after the last one
-#: got ready: if no other is starting, and if only some that the inventory lists after it are.
+#: A program is considered broken once it has exited ENDS times and no program has become ready for
+#: a grace period. That period is ALONE_SECONDS if nothing else is starting, or FIRST_SECONDS if
+#: only programs listed later in the inventory are starting.
 ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
 LOG_LINES = 8
 
@@ -33,7 +35,7 @@ Reasons = dict[str, dict[str, str]]
 
 
 def own_checks(inventory: Inventory, host: Host) -> dict[str, str]:
-    """Return the check of each of the user's programs on a host, as `AwaitReady` takes them."""
+    """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
     checks = {}
     for program in inventory.programs_of(host):
         kind, _, where = program.on(host.name).ready.partition(":")
@@ -49,11 +51,11 @@ def wait(
     every: bool = False,
     steady: bool = False,
 ) -> tuple[Reasons, dict[str, Exception]]:
-    """Wait until the programs of these hosts are ready, one is broken, or `seconds` are over.
+    """Wait until all programs on `hosts` are ready, one is broken, or the timeout expires.
 
-    Return the reasons of those that are not ready, and the errors of hosts that do not answer. The
-    reason of a program that has ended, or is late, has its log's end. With `steady` no program
-    may end within a second of being ready: a daemon answers until its main process ends.
+    Return two dicts: why each remaining program is not ready, and the error for each unreachable
+    host. If a program exited or timed out, the reason includes the tail of its log. If `steady` is
+    set, programs must also stay up for a second, which catches programs that daemonize.
     """
     inventory, deadline = cluster.inventory, time.monotonic() + seconds
     waiting, watch = list(hosts), Watch([p.name for p in inventory.programs], time.monotonic())
@@ -91,9 +93,9 @@ def wait(
 
 
 class Watch:
-    """Tells a broken program from one that waits for a peer, by the reasons of each round.
+    """Tracks polling results to tell broken programs from programs waiting for a peer.
 
-    `ends` has the times at which each has ended, by host and name.
+    `ends` maps each (host, program) pair to its exit times.
     """
 
     def __init__(self, programs: Iterable[str], now: float) -> None:
@@ -105,13 +107,13 @@ class Watch:
     def broken(
         self, answers: Mapping[str, Mapping[str, NotReady]], now: float
     ) -> set[tuple[str, str]]:
-        """Return host and name of each program for which a longer wait is in vain."""
+        """Return the (host, program) pairs that are no longer worth waiting for."""
         found = {(host, name): why for host in answers for name, why in answers[host].items()}
         if self._waiting - found.keys():
             self._progress = now
         self._waiting, just_ended = set(found), []
         for key, why in found.items():
-            is_users = key[1] in self._order  # faultline's own programs are never given up
+            is_users = key[1] in self._order  # never give up on faultline's own programs
             if is_users and why["ended_at"] and why["ended_at"] not in self.ends[key]:
                 self.ends[key].add(why["ended_at"])
                 just_ended.append(key)
@@ -131,7 +133,7 @@ class Watch:
 
 
 def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
-    """Return the end of a program's log, without the repetitions of earlier starts."""
+    """Return the tail of a program's log, with duplicate lines from restarts removed."""
     path = f"{inventory.folder(host)}/log/{program.name}.log"
     printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
@@ -142,7 +144,7 @@ def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: U
 
 
 def _advice(printed: str, program: UserProgram, folder: Path) -> list[str]:
-    """Return what to write in the inventory if a program misses a module or a file."""
+    """Suggest an inventory change if a program's log reports a missing module or file."""
     if missed := re.findall(r"No module named '?(\w+)", printed):
         for name in (f"{missed[-1]}.py", missed[-1]):
             if (folder / name).exists():

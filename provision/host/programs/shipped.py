@@ -1,4 +1,4 @@
-"""The files that hosts get for one of the user's own programs, as an archive."""
+"""Pack a user program's files into an archive for upload to the hosts."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from zlib import crc32
 from provision.host.actions import PreconditionError
 from provision.system_programs import is_linux
 
-#: Most bytes of a program's files.
+#: The maximum total size of a program's files, in bytes.
 LARGEST = 256 << 20
 
 
 def archive(
     program: str, words: Iterable[str], files: Iterable[str], folder: Path, data: str
 ) -> bytes:
-    """Return a tar file with the files below `folder` that `words` name, and those of `files`.
+    """Build a reproducible tar archive of `files` and any files mentioned in `words`.
 
-    `data` is the program's folder on the host. Equal files give equal bytes. Raises
+    Paths are relative to `folder`. `data` is the program's working directory on the host. Raises
     PreconditionError.
     """
     parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
@@ -55,13 +55,16 @@ def archive(
 
 
 def _parts(word: str) -> Iterator[str]:
-    """Yield all that may name a file in a word: itself, the words of a shell line, an option's
-    value, the items of a list."""
+    """Yield every part of a command-line argument that could be a file name.
+
+    This covers the argument itself, the words of a nested shell command, option values and list
+    items.
+    """
     yield from (word, word.partition("=")[2])
     lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
     lexer.whitespace_split, lexer.commenters = True, ""
     parts = word.split()
-    with suppress(ValueError):  # an open quote: it is no shell line
+    with suppress(ValueError):  # an unclosed quote means this is not a shell command
         parts = list(lexer)
     if parts == [word]:
         parts = re.split("[=,:@]", word)
@@ -71,7 +74,7 @@ def _parts(word: str) -> Iterator[str]:
 
 
 def _tree(path: Path, folder: Path, above: tuple[Path, ...] = ()) -> Iterator[Path]:
-    """Yield a file, or a folder and all in it, also through links. Raises PreconditionError."""
+    """Yield `path` and everything under it, following symlinks. Raises PreconditionError."""
     if path.is_file():
         yield path
     elif path.is_dir() and path.name != "__pycache__":
@@ -91,19 +94,22 @@ def _tree(path: Path, folder: Path, above: tuple[Path, ...] = ()) -> Iterator[Pa
 
 def _add(tar: tarfile.TarFile, path: Path, folder: Path) -> None:
     entry = tarfile.TarInfo(str(path.relative_to(folder)))
-    if entry.name == ".":  # provision sets that folder's mode
+    if entry.name == ".":  # provisioning sets the top directory's mode
         return
     data = b"" if path.is_dir() else _content(path, folder)
     entry.type, entry.size = tarfile.DIRTYPE if path.is_dir() else tarfile.REGTYPE, len(data)
     entry.mode = path.stat().st_mode & 0o755 | (0o700 if path.is_dir() else 0o600)
-    # By this time hosts tell versions apart, and Python does not run its old bytecode.
+    # Derive the mtime from the content, so that hosts notice changes and Python does not use stale
+    # bytecode.
     entry.mtime = crc32(data) >> 2
     tar.addfile(entry, io.BytesIO(data))
 
 
 def _content(path: Path, folder: Path) -> bytes:
-    """Read a file. Raises PreconditionError if a link leads out of the folder: another user may
-    have put it there, and root can read more."""
+    """Read a file, raising PreconditionError if it resolves to a path outside `folder`.
+
+    Otherwise, a user could plant a symlink to a file that only root can read.
+    """
     with path.open("rb") as file:
         real = os.path.realpath(f"/proc/self/fd/{file.fileno()}" if is_linux() else path)
         if not real.startswith(f"{os.path.realpath(folder)}/"):

@@ -1,7 +1,7 @@
-"""The user's own programs on a host: their folders, and the scripts that start and check them.
+"""Install the directories, start scripts and readiness checks for user programs.
 
-Each has a folder in which it starts and may write. Its files lie there too, unpacked by the
-program's own user (provision/agent/programs/prepare.py): root follows no path through that folder.
+Each program has a writable working directory. Its files are unpacked there by the program's user
+(provision/agent/programs/prepare.py), so root never follows a path that the program controls.
 """
 
 from __future__ import annotations
@@ -33,14 +33,17 @@ from provision.inventory.programs import UserProgram
 def files(
     facts: Facts, inventory: Inventory, host: Host, group: str, packages: Mapping[str, Bundle]
 ) -> Iterator[Action]:
-    """Set up the folder, the files and the start of each program. `packages`: by its name."""
+    """Install each program's directory, files and scripts.
+
+    `packages` maps program names to their pip bundles.
+    """
     root = inventory.folder(host)
     for program in inventory.programs_of(host):
         name, bundle = program.name, packages.get(program.name)
         link, environments = packages_link(root, name), f"{inventory.cluster_folder(host)}/env"
         python = f"{environments}/{bundle.name}" if bundle else ""
         if bundle:
-            # The link is first: another host of this machine removes environments without one.
+            # Create the link first, or another local host could remove the environment as unused.
             yield from operations.link(facts, link, python)
             yield from operations.environment(
                 facts, bundle.name, bundle.content, environments, f"{root}/run"
@@ -68,9 +71,10 @@ def files(
 
 
 class _Scripts:
-    """The shell scripts of a program on a host. `words`: those of its command lines, by key.
+    """Generates the shell scripts for one program on one host.
 
-    `python` is the environment with its packages, or "".
+    `words` maps "command", "init" and "ready" to argument lists. `python` is the path of the
+    program's virtual environment, or "" if it has none.
     """
 
     def __init__(self, program: UserProgram, inventory: Inventory, host: Host, python: str) -> None:
@@ -95,7 +99,10 @@ class _Scripts:
         return self._file(self._run(self.words["command"], f"{shlex.join(words)} || exit 1"))
 
     def check(self) -> bytes:
-        """Root runs it, and it runs the check as the program's user, with the program's view."""
+        """Return a script for root that runs the readiness check as the program's user.
+
+        The check is isolated in the same way as the program.
+        """
         seen = shlex.join(isolation.for_programs(self._inventory, self._host))
         script = shlex.quote(self._run(self.words["ready"]))
         return self._file(f"exec {seen} {run_as(self._inventory.worker_user)}sh -c {script}")
@@ -110,7 +117,7 @@ class _Scripts:
         first = shlex.quote(words[0])
         lines = (
             f"cd {self._folder} || exit 1",
-            # The last folder has a python3 for machines whose system has none.
+            # The last PATH entry provides python3 on systems that do not have it.
             f"export HOME={self._folder} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
             *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
             *([f"export PATH={self._python}/bin:$PATH"] if self._python else []),

@@ -1,1 +1,1 @@
-"""Start and update supervisord, which supervisor/ configures. Runs on the controller."""
+"""Start and update supervisord, using the templates in supervisor/. Runs on the controller."""

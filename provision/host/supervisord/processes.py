@@ -1,4 +1,4 @@
-"""The supervised processes of a host, as supervisord reports them: state, uptime, restarts."""
+"""Parse the state, uptime and restart count of each process that supervisord manages."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from typing import Any
 
 from provision.agent.layout import EXTRA_WORKERS
 
-#: Texts in supervisord's log: its own start, a process' start, and a process' end by request.
+#: What supervisord logs when it starts, spawns a process, and stops a process on request.
 STARTED, SPAWNED, STOPPED = "supervisord started with pid", "spawned: ", "stopped: "
 
 
 @dataclass(frozen=True)
 class SupervisedProcess:
-    """One supervised program. `uptime` is supervisord's text, "" if the program does not run.
+    """The status of one supervised program.
 
-    `restarts` counts since supervisord's own start. `detail` is supervisord's text about a program
-    that does not run. `cpu` is in percent of one core, `memory` in resident bytes; None: not
+    `uptime` is set while the program is running, and `detail` describes its state otherwise. Both
+    strings come from supervisord. `restarts` counts restarts since supervisord started. `cpu` is a
+    percentage of one core, and `memory` is the resident size in bytes. Both are None if not
     measured.
     """
 
@@ -35,9 +36,9 @@ class SupervisedProcess:
 
 
 def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
-    """Return the processes in supervisord's records; count restarts in the lines of its log.
+    """Build the process list from supervisord's process info, using its log to count restarts.
 
-    Extra workers that are not needed are left out.
+    Stopped extra workers are omitted.
     """
     extra = {info["name"]: info["statename"] for info in infos if info["group"] == EXTRA_WORKERS}
     starts: Counter[str] = Counter()
@@ -47,7 +48,7 @@ def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[Superv
         elif spawned := re.search(f"{SPAWNED}'([^']+)'", line):
             starts[spawned[1]] += 1
         elif (stopped := re.search(f"{STOPPED}(\\S+)", line)) and stopped[1] in extra:
-            del starts[stopped[1]]  # the scaler stopped it: its next start is no restart
+            del starts[stopped[1]]  # the scaler stopped it, so the next start is not a restart
     rows = [
         _process(info, max(0, starts[info["name"]] - 1))
         for info in infos

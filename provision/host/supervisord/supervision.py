@@ -1,8 +1,8 @@
-"""Start supervisord when it is down, and restart only programs whose files have changed.
+"""Start supervisord if it is down, and restart only the programs whose files have changed.
 
-Each file names the programs that read it (`notify`). The runner writes these names into
-run/pending/ before it changes the file, and deletes each after the restart. So when a run is killed
-in between, the next run does the restarts that are still pending.
+Each file lists the programs that read it in `notify`. The runner records those names in
+run/pending/ before changing the file, and clears each one after the restart. If a run is
+interrupted in between, the next run performs the remaining restarts.
 """
 
 from __future__ import annotations
@@ -35,14 +35,15 @@ START_SECONDS = 60  # Python takes seconds to start on an emulated machine
 
 
 def supervisorctl(folder: str) -> str:
-    """Return the command line that talks to a host's supervisord, for root on that host."""
+    """Return the supervisorctl command for a host. It must be run there as root."""
     return f"{folder}/env/bin/supervisorctl -c {folder}/etc/supervisord.conf"
 
 
 def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
-    """End the processes of a data folder; with `now` by SIGKILL, so that Redis saves nothing.
+    """Return a command that stops all processes that belong to a data directory.
 
-    `python` is a shell word.
+    If `now` is set, it uses SIGKILL, so Redis does not save. `python` is a shell expression for the
+    interpreter.
     """
     command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
     return Command(f"stop the processes in {folder}", command, stdin)
@@ -57,12 +58,13 @@ def supervised(
     save_redis: str = ":",
     own: Collection[str] = (),
 ) -> Iterator[Action]:
-    """Start supervisord, have it read its files, and start or restart its `programs`.
+    """Start or reload supervisord, and start or restart `programs` as needed.
 
-    The processes of `users` are ended before a supervisord that died is started again. `unit` is
-    the systemd unit of supervisord; None where supervisord is a daemon of its own. `save_redis` is
-    a command that is run before Redis may restart. The user's `own` programs may end at first:
-    the wait for their readiness judges them.
+    - `users`: the users whose leftover processes must be stopped if supervisord has died.
+    - `unit`: supervisord's systemd unit, or None if it runs as a standalone daemon.
+    - `save_redis`: a command to run before anything that might restart Redis.
+    - `own`: the user's programs. They are allowed to exit at first, because their readiness is
+      checked later.
     """
     pending = facts.pending
     clear = f"rm -rf {folder}/run/pending"
@@ -70,8 +72,8 @@ def supervised(
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths:
             yield terminate(shlex.quote(facts.python_path), folder, users)
-        # supervisord listens before it goes into the background, so no wait is needed. It fails if
-        # another one, started by a killed run, is faster: then wait for that one.
+        # supervisord starts listening before it daemonizes, so there is no need to wait. If an
+        # instance from an interrupted run wins the race, this one fails and we wait for the winner.
         start = f"{folder}/env/bin/supervisord -c {folder}/etc/supervisord.conf"
         start = f"cd {folder} && {{ {start} || {_wait(folder)}; }}"
         if unit:
@@ -83,7 +85,7 @@ def supervised(
         return
     missing = set(programs) - facts.programs.keys()
     if RELOAD in pending:
-        # During the sleep the old server closes its socket; otherwise it could answer the wait.
+        # Give the old server time to close its socket, or we could mistake it for the new one.
         command = f"{supervisorctl(folder)} reload && sleep 0.2 && {_wait(folder)}"
         if unit:
             command = f"systemctl daemon-reload && systemctl restart {unit} && {_wait(folder)}"
@@ -96,7 +98,7 @@ def supervised(
         update = f"{save_redis} && {{ {update}; {_not_pending(folder, UPDATE)}; }}"
         yield Command("update programs", update)
     restarts = {_group(name) for name in programs} & pending
-    # The user's own programs restart by their names.
+    # User programs are restarted by name.
     for key, name in (RESTARTS | {key: key for key in sorted(restarts - RESTARTS.keys())}).items():
         if key in restarts:
             before = save_redis if key == REDIS else ":"
@@ -116,9 +118,9 @@ def supervised(
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
-    """End the faults that nothing else would end, and those that keep a program down.
+    """Heal faults whose timer has died, and faults that keep a program stopped.
 
-    Most of the latter have ended when their program was started, but not if supervisord itself was.
+    Starting a program normally heals the second kind, but starting supervisord itself does not.
     """
     ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
     if not ids:
@@ -129,12 +131,12 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
 
 
 def _group(name: str) -> str:
-    """Return `workers` for `workers:worker-0`."""
+    """Return a program's group name, such as `workers` for `workers:worker-0`."""
     return name.partition(":")[0]
 
 
 def _not_pending(folder: str, key: str) -> str:
-    """Return a shell command that removes a restart from the pending ones."""
+    """Return a shell command that clears a pending restart."""
     return f"rm -f {folder}/run/pending/{key}"
 
 
@@ -145,7 +147,7 @@ def _control(
     before: str = ":",
     then: str = ":",
 ) -> Command:
-    """Have the agent start or restart programs. If that fails, show the end of the first log."""
+    """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
     name = request.names[0].rpartition(":")[2]
     show_log = f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
     failed = redis_failure(folder) if name == REDIS and request.awaited else show_log
@@ -154,7 +156,7 @@ def _control(
 
 
 def _wait(folder: str) -> str:
-    """Return a shell command that waits until supervisord answers."""
+    """Return a shell command that waits until supervisord responds."""
     poll = f"until {supervisorctl(folder)} pid >/dev/null; do sleep 0.1; done"
     failed = f"{{ tail -n 5 {folder}/log/supervisord.log >&2; exit 1; }}"
     return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {failed}; }}"
