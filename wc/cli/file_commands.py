@@ -59,8 +59,8 @@ def _rows(file: InputFile, records: int) -> Iterator[list[Any]]:
         return
     if file.compression != "none":
         raise InputError(
-            f"{printable(file.path)} is compressed, or begins with a byte order mark: a stream of "
-            "tweets needs plain UTF-8"
+            f"{printable(file.path)} is compressed or starts with a byte order mark. To stream "
+            "tweets, save the file as plain UTF-8."
         )
     for offset, length in record_batches.record_batches(file.path, records):
         yield [*file[:3], "records", True, offset, length]
@@ -75,9 +75,10 @@ def _request(text: str, *needed: str) -> dict[str, Any]:
     try:
         request = json.loads(text)
     except ValueError as error:
-        raise ValueError(f"standard input is no JSON: {error}") from None
+        raise ValueError(f"Standard input is not valid JSON: {error}") from None
     if not isinstance(request, dict) or not request.keys() >= set(needed):
-        raise ValueError(f"standard input is no JSON object with {', '.join(needed)}")
+        keys = f" with the keys {', '.join(needed)}" if needed else ""
+        raise ValueError(f"Standard input must be a JSON object{keys}.")
     return request
 
 
@@ -178,11 +179,12 @@ def _require_unchanged(files: list[InputFile], job: str) -> None:
         try:
             split_reader.require_unchanged(file)
         except OSError as error:
-            reason = error if isinstance(error, split_reader.InputChanged) else error.strerror
+            changed = isinstance(error, split_reader.InputChanged)
+            problem = "has changed" if changed else f"cannot be read ({error.strerror})"
             raise InputError(
-                f"{printable(file.path)} shares a split with a file to be retracted and must be "
-                f"recounted, but has changed or is gone ({reason}); first run "
-                f"`fab start-job --update --name {job}`, which retracts such files"
+                f"{printable(file.path)} must be recounted because it shares a split with a file "
+                f"that is being retracted, but it {problem}. Run "
+                f"`fab start-job --update --name {job}` first to pick up changed and deleted files."
             ) from None
 
 

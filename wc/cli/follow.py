@@ -37,7 +37,7 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
         if not folder.path.exists() or folder.spec() is None:
             # Without a tombstone the job was not deleted: the host's folder or disk is going.
             if job not in tombstones.read(config.jobs):
-                raise FileNotFoundError(f"{folder.path}: no such job")
+                raise FileNotFoundError(f"{folder.path}: No such job.")
             yield {"origin": config.host, "phase": "deleted"}
             return
         # Read the outcome first, so that the progress is not older than it.

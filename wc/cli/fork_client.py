@@ -71,5 +71,5 @@ def run(words: list[str]) -> int | None:
     with server, suppress(ConnectionError):
         if code := server.recv(1):
             return code[0]
-    sys.stderr.write("the command was killed\n")
+    sys.stderr.write("The command was killed.\n")
     return 1

@@ -46,7 +46,7 @@ if __name__ == "__main__":
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="example: python -m wc.cli.fork_server --config etc/wc.json",
     )
-    parser.add_argument("--config", required=True, help="the host's wc.json")
+    parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
     for module in ("file_commands", "replica_commands", "replica_progress"):
         importlib.import_module(f"wc.cli.{module}")
     main.parser()  # kept for all children

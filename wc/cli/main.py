@@ -1,7 +1,7 @@
-"""The commands of a host: they print one JSON object, or a stream of them, on standard output.
+"""Manage jobs on this host. Each command prints one or more JSON objects to standard output.
 
-`fab` runs these commands on hosts, as the workers' user; a person may run them there too. Exit
-codes: 0 done, 1 the request was refused (the message says why), 2 wrong usage.
+`fab` runs these commands as the worker user, but you can also run them by hand. The exit code is 0
+on success, 1 if the request was rejected and 2 for a usage error.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ OF_FILES = (
 #: Commands for map-reduce jobs. All but expect-output read the tasks (wc/jobs/tasks.py) from
 #: standard input.
 OF_TASKS = {
-    "begin-tasks": "load an app and create the intermediate folder",
-    "end-tasks": "publish the output if hosts have to, and print task statistics",
-    "clear-tasks": "remove the intermediate folder",
-    "expect-output": "rerun all tasks in one process; print progress and the output's SHA-256",
-    "digests": "print the SHA-256 of each output part",
+    "begin-tasks": "Load an app and create the directory for its intermediate files.",
+    "end-tasks": "Publish the output if requested, and print task statistics.",
+    "clear-tasks": "Remove the intermediate files.",
+    "expect-output": "Rerun all tasks in one process and print the SHA-256 of the output.",
+    "digests": "Print the SHA-256 of each output part.",
 }
 #: Other commands with no options but --config and --job.
 PLAIN = {
-    "planning": "print the progress of a running plan, in files",
-    "allow-adoption": "let jobs with manual repair adopt: {job: origins} on standard input",
-    "work": "print what each worker of this host has counted of a job",
-    "checkpoint": "save a checkpoint of this host's Redis now",
-    "jobs": "list all jobs with files, words, memory and outcome",
-    "names": "list the names of all jobs, and of deleted ones",
-    "delete": "delete jobs on this host: {name: origins} on standard input",
-    "watch": "print a job's progress as JSON lines until it has ended here",
+    "planning": "Print how many files a running plan command has scanned.",
+    "allow-adoption": "Let manual-repair jobs adopt splits. Reads {job: origins} from stdin.",
+    "work": "Print how much of a job each worker on this host has counted.",
+    "checkpoint": "Save a Redis checkpoint on this host now.",
+    "jobs": "List all jobs with their files, words, memory use and outcome.",
+    "names": "List the names of all jobs, including deleted jobs.",
+    "delete": "Delete jobs on this host. Reads {name: origins} from stdin.",
+    "watch": "Print a job's progress as JSON lines until it finishes on this host.",
 }
 
 
@@ -56,82 +56,93 @@ def parser() -> argparse.ArgumentParser:
 
     def command(name: str, text: str) -> argparse.ArgumentParser:
         sub = commands.add_parser(name, help=text, description=text)
-        sub.add_argument("--config", type=Path, required=True, help="the host's wc.json")
+        sub.add_argument("--config", type=Path, required=True, help="Path to the host's wc.json.")
         sub.set_defaults(command=name)
         return sub
 
-    plan = command("plan", "expand and check an input glob")
+    plan = command("plan", "Expand input globs and check the matching files.")
     plan.add_argument(
         "--input",
         required=True,
-        help="globs, one per line; - reads them from standard input, as JSON",
+        help="Globs, one per line. Use - to read them from stdin as a JSON string.",
     )
-    for option, default in (("--tokenizer", "whitespace"), ("--errors", "strict")):
-        plan.add_argument(option, default=default, help="as in the job (default: %(default)s)")
-    plan.add_argument("--records", type=int, default=0, help="records per batch of a CSV file")
-    plan.add_argument("--none-ok", action="store_true", help="accept a glob without matches")
-    command("check-folder", "check that a stream can watch a folder").add_argument(
-        "--folder", required=True, help="absolute path"
+    for option, default, text in (
+        ("--tokenizer", "whitespace", "How to split text into words"),
+        ("--errors", "strict", "How to handle invalid UTF-8"),
+    ):
+        plan.add_argument(option, default=default, help=f"{text} (default: %(default)s).")
+    plan.add_argument("--records", type=int, default=0, help="Number of CSV records per batch.")
+    plan.add_argument("--none-ok", action="store_true", help="Allow globs that match no files.")
+    command("check-folder", "Check that a stream can watch a directory.").add_argument(
+        "--folder", required=True, help="Absolute path to the directory."
     )
-    command("sample", "write the sample text, and print its glob").add_argument(
-        "--files", type=int, default=1, help="number of files"
+    command("sample", "Write the sample files and print a glob that matches them.").add_argument(
+        "--files", type=int, default=1, help="Number of files to write."
     )
-    prepare = command("prepare", "store a job on this host: {spec, files} on standard input")
-    prepare.add_argument("--activate", action="store_true", help="also start it")
+    prepare = command("prepare", "Store a job on this host. Reads {spec, files} from stdin.")
+    prepare.add_argument("--activate", action="store_true", help="Also start the job.")
     for name, text in (
-        ("job", "print a job's specification"),
-        ("activate", "start a prepared job, or a prepared revision of its files"),
-        ("end-stream", "inject no more inputs of a stream"),
-        ("files", "list the files of a job that this origin counts"),
-        ("revise", "prepare new files: {revision, retracted, files} on standard input"),
-        ("lacking", "list splits that cannot be retracted: {origin: [seq]} on standard input"),
-        ("retry-dead", "retry this origin's dead splits"),
-        ("state", "print the status of this replica and of a job"),
-        ("top", "print a job's most frequent words"),
-        ("snapshot", "print the applied splits and the most frequent words of this replica"),
-        ("windows", "print the most frequent words of each window of a stream"),
-        ("dropped", "list the inputs of this origin that a stream has dropped"),
-        ("count", "print the counts of words: a JSON list of them on standard input"),
-        ("recount", "count an origin's inputs again, into a file"),
-        ("compare", "compare this replica with expected counts, word by word"),
+        ("job", "Print a job's specification."),
+        ("activate", "Start a prepared job or revision."),
+        ("end-stream", "Stop sending input to a stream."),
+        ("files", "List the input files assigned to this host."),
+        ("revise", "Prepare a revision. Reads {revision, retracted, files} from stdin."),
+        ("lacking", "List splits that cannot be retracted. Reads {origin: [seq]} from stdin."),
+        ("retry-dead", "Retry this host's failed splits."),
+        ("state", "Print the status of this replica and one job."),
+        ("top", "Print a job's most frequent words."),
+        ("snapshot", "Print this replica's applied splits and most frequent words."),
+        ("windows", "Print the most frequent words in each window of a stream."),
+        ("dropped", "List the inputs that a stream has dropped on this host."),
+        ("count", "Print the counts of specific words. Reads a JSON list of words from stdin."),
+        ("recount", "Recount a host's input files and write the result to a file."),
+        ("compare", "Compare this replica with the expected counts, word by word."),
     ):
         sub = command(name, text)
-        sub.add_argument("--job", default="", help="the job's name (default: the latest)")
+        sub.add_argument("--job", default="", help="Job name (default: the latest job).")
         if name in ("top", "compare", "snapshot"):
             sub.add_argument("--limit", type=int, default=10)
         if name == "recount":
-            sub.add_argument("--out", required=True, help="output file (JSON)")
-            sub.add_argument("--origin", default="", help="count the files of another origin")
-            sub.add_argument("--sum", nargs="+", help="count these origins, into lines of JSON")
+            sub.add_argument("--out", required=True, help="JSON file to write.")
+            sub.add_argument("--origin", default="", help="Count another host's files instead.")
+            sub.add_argument(
+                "--sum",
+                nargs="+",
+                help="Count these hosts' files and write the totals as JSON lines.",
+            )
         if name == "activate":
-            sub.add_argument("--revision", type=int, help="start this revision of the files")
-            sub.add_argument("--created", type=float, help="required creation time (Unix)")
+            sub.add_argument("--revision", type=int, help="Revision to activate.")
+            sub.add_argument(
+                "--created", type=float, help="Fail unless the job was created at this Unix time."
+            )
         if name == "files":
             sub.add_argument(
-                "--input", default="", help="only files that match these globs, one per line"
+                "--input", default="", help="List only files that match these globs, one per line."
             )
-            sub.add_argument("--stdin", action="store_true", help="read --input there, as JSON")
+            sub.add_argument(
+                "--stdin", action="store_true", help="Read the globs from stdin as a JSON string."
+            )
         if name == "top":
-            sub.add_argument("--repair", action="store_true", help="run read repair first")
+            sub.add_argument("--repair", action="store_true", help="Run read repair first.")
         if name == "compare":
-            sub.add_argument("--expected", required=True, help="file of expected counts (JSON)")
-            sub.add_argument("--table", action="store_true", help="it has lines of JSON")
-    repair = command("repair", "run read repair: copy deltas to replicas that lack them")
-    repair.add_argument("--job", default="", help="the job's name (default: all jobs)")
-    repair.add_argument("--source", action="append", help="copy from this replica (repeatable)")
-    repair.add_argument("--target", action="append", help="copy to this replica (repeatable)")
-    repair.add_argument("--check", action="store_true", help="compare only")
-    save = command("export", "write the state of this replica to a file")
-    save.add_argument("--out", required=True, help="output file, created only when complete")
-    merge = command("import", "merge an exported state file into replicas")
-    merge.add_argument("--file", required=True, help="state file written by export")
-    merge.add_argument("--target", action="append", help="merge into this replica (repeatable)")
+            sub.add_argument("--expected", required=True, help="JSON file of expected counts.")
+            sub.add_argument("--table", action="store_true", help="Read the file as JSON lines.")
+    repair = command("repair", "Run read repair to copy missing splits between replicas.")
+    repair.add_argument("--job", default="", help="Job name (default: all jobs).")
+    repair.add_argument("--source", action="append", help="Copy from this replica (repeatable).")
+    repair.add_argument("--target", action="append", help="Copy to this replica (repeatable).")
+    repair.add_argument("--check", action="store_true", help="Compare without copying.")
+    save = command("export", "Write this replica's state to a file.")
+    save.add_argument("--out", required=True, help="Output file. It is written atomically.")
+    merge = command("import", "Merge an exported state file into one or more replicas.")
+    merge.add_argument("--file", required=True, help="State file written by `export`.")
+    merge.add_argument("--target", action="append", help="Merge into this replica (repeatable).")
     for sub in (save, merge):
-        sub.add_argument("--job", default="", help="the job's name (default: all jobs)")
+        sub.add_argument("--job", default="", help="Job name (default: all jobs).")
     for name, text in (PLAIN | OF_TASKS).items():
         command(name, text)
     for name in ("watch", "work", "expect-output"):
-        commands.choices[name].add_argument("--job", required=True, help="the job's name")
+        commands.choices[name].add_argument("--job", required=True, help="Job name.")
     return parser
 
 
@@ -150,6 +161,6 @@ def main(argv: list[str] | None = None) -> int:
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        print(f"{error.strerror}: make room on its disk, and repeat the command", file=sys.stderr)
+        print(f"{error.strerror}. Free up disk space on this host and try again.", file=sys.stderr)
         return 1
     return 0

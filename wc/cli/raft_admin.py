@@ -54,11 +54,11 @@ def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
         "wc.cli.raft_admin",
         __doc__,
-        "0 done; 1 a node does not answer",
+        "0 success; 1 a node is not responding",
         "load --config etc/wc.json --wait 60",
     )
     parser.add_argument("action", choices=("check", "load"))
-    parser.add_argument("--wait", type=float, default=60.0, help="seconds to wait for the cluster")
+    parser.add_argument("--wait", type=float, default=60.0, help="Seconds to wait for the cluster.")
     options = parser.parse_args(argv)
     action = check if options.action == "check" else partial(load, wait_seconds=options.wait)
     return run_admin_action(options.config, action)

@@ -87,7 +87,7 @@ def primary(config: Config) -> dict[str, Any]:
     for server in replica.servers():
         if server["role"] == "primary":
             return {"primary": server["host"]}
-    raise Unavailable(config.host, "no server is the primary")
+    raise Unavailable(config.host, "There is currently no primary server.")
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
@@ -105,7 +105,10 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
             deadline = time.monotonic() + wait_seconds
             while not _append_only_file_is_written(replica):
                 if time.monotonic() > deadline:
-                    raise Unavailable(replica.name, f"no append-only file after {wait_seconds:g} s")
+                    raise Unavailable(
+                        replica.name,
+                        f"Writing the append-only file timed out after {wait_seconds:g} s.",
+                    )
                 time.sleep(POLL_SECONDS)
         else:
             _save(replica)
@@ -139,7 +142,9 @@ def convert(
             # If supervisord starts Redis meanwhile, the configurations are equal: one of them ends.
             while not check(config)["ping"]:
                 if time.monotonic() > deadline:
-                    raise Unavailable(config.host, f"no answer from {shlex.join(server)}")
+                    raise Unavailable(
+                        config.host, f"Started `{shlex.join(server)}`, but it did not respond."
+                    )
                 time.sleep(POLL_SECONDS)
             return keep(config, durability, wait_seconds)
         finally:
@@ -149,7 +154,7 @@ def convert(
 def _save(replica: Replica) -> None:
     """Save in the background, because Redis answers nobody during SAVE, and seems dead."""
     if not background_save.save(replica.client).saved:
-        raise Unavailable(replica.name, "cannot save its data; its log says why")
+        raise Unavailable(replica.name, "Redis cannot save its data. See its log for details.")
 
 
 def _append_only_file_is_written(replica: Replica) -> bool:
@@ -162,25 +167,25 @@ def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
         "wc.cli.redis_admin",
         __doc__,
-        "0 done; 1 Redis does not answer",
+        "0 success; 1 Redis is not responding",
         "load --config etc/wc.json --wait 10",
     )
     actions = ("check", "load", "keep", "convert", "primary", "restore")
     parser.add_argument("action", choices=actions)
-    parser.add_argument("--wait", type=float, default=10.0, help="seconds to wait for Redis")
+    parser.add_argument("--wait", type=float, default=10.0, help="Seconds to wait for Redis.")
     parser.add_argument(
         "--durability",
         default="checkpoint",
         choices=("none", "checkpoint", "aof"),
-        help="with keep and convert: durability after the restart",
+        help="Durability mode after the restart (keep and convert only).",
     )
     parser.add_argument(
         "--redis-config",
         type=Path,
-        help="redis.conf: with convert the previous one, with check and restore the present one",
+        help="Path to the current redis.conf (check and restore) or the previous one (convert).",
     )
-    parser.add_argument("--user", help="with convert: the system user for Redis")
-    parser.add_argument("--server", default="redis-server", help="with convert: its program")
+    parser.add_argument("--user", help="System user to run Redis as (convert only).")
+    parser.add_argument("--server", default="redis-server", help="Redis executable (convert only).")
     options = parser.parse_args(argv)
     server = [options.server, str(options.redis_config)]
     durability, wait, redis_config = options.durability, options.wait, options.redis_config

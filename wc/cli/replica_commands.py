@@ -81,8 +81,10 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
             return spec
     if reason := replica.registry.unreadable().get(name):
         raise SpecError(reason)
-    latest = ", ".join(spec.name for spec in jobs[-5:]) or "none yet"
-    raise NoSuchJob(f"no job {name!r} here; the latest are: {latest}" if name else "no job yet")
+    if not name:
+        raise NoSuchJob("This host has no jobs yet.")
+    latest = ", ".join(spec.name for spec in jobs[-5:]) or "none"
+    raise NoSuchJob(f"No job named {name!r} exists on this host. Recent jobs: {latest}.")
 
 
 def _job(cfg: Config, options: argparse.Namespace) -> Answer:
@@ -106,7 +108,9 @@ def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
     answers = replicas.ask_all(lambda replica: replica.job(spec.name).retry_dead(cfg.host, attempt))
     away = sorted(replicas.by_name.keys() - answers.keys())
     if cfg.host in away:
-        raise Unavailable(cfg.host, "no answer; the splits are put back in its queue")
+        raise Unavailable(
+            cfg.host, "Cannot requeue the failed splits because Redis is not responding."
+        )
     revived = max(answers.values())
     folder = JobFolder(cfg.jobs / spec.name)
     if folder.outcome() is not None:
@@ -210,9 +214,9 @@ def _recount(cfg: Config, options: argparse.Namespace) -> Answer:
             manifest = manifest_file.unpack(copy[1])
             sealed = store.status([origin]).origins[origin]
             if options.sum and (copy[0], manifest.total) != (sealed.revision, sealed.total):
-                raise NoSuchJob(f"no manifest of {origin} here that is up to date")
+                raise NoSuchJob(f"This host's copy of {origin}'s manifest is out of date.")
         else:
-            raise NoSuchJob(f"no manifest of {origin} here")
+            raise NoSuchJob(f"This host has no copy of {origin}'s manifest.")
         # Only replicas know which splits a stream has dropped.
         return manifest, store.dot_sets(origin).retracted
 

@@ -19,6 +19,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.cli.file_commands import Answer
 from wc.cli.top import top
 from wc.core.config import Config
+from wc.core.messages import sentence
 from wc.inputs.split_reader import BadInput
 from wc.jobs.tasks import Tasks
 from wc.mapreduce import output, summary
@@ -60,7 +61,10 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
             reader = job.app.reader
     except AppError as error:
         if isinstance(error.__cause__, ImportError):
-            raise AppError(f"{error}; for packages that hosts lack, use another --engine") from None
+            raise AppError(
+                f"{sentence(error)} If the app needs packages that are not installed on the "
+                "hosts, use a different --engine."
+            ) from None
         raise
     if request.publishes:
         output.require_possible(request.tasks.output)
@@ -69,7 +73,8 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
         job.make_folder()
     elif not (job.folder / "notes").is_dir():  # the folder is removed at the end
         raise FileExistsError(
-            f"{job.folder} exists, and is no folder of a job: choose another --name or --folder"
+            f"{job.folder} already exists and is not a job directory. "
+            "Choose a different --name or --folder."
         )
     return {"reader": reader, "splittable": reader in SPLITTABLE, "known": existed}
 
@@ -103,7 +108,7 @@ def _expect(cfg: Config, options: argparse.Namespace) -> Iterator[Answer]:
     replicas = ReplicaSet(cfg, "driver")
     tasks = find_spec(options.job, replicas)[1].tasks
     if tasks is None or tasks.kind == "map":
-        raise LookupError(f"job {options.job} has done no reduce tasks")
+        raise LookupError(f"Job {options.job} has no reduce tasks.")
     splits = splits_of(tasks.maps, replicas)
     parent = cfg.jobs / options.job
     for leftover in parent.glob("verify-*"):  # of killed processes

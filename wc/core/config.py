@@ -11,6 +11,7 @@ from pathlib import Path
 
 import msgspec
 
+from wc.core.messages import sentence
 from wc.core.versions import FORMAT
 
 
@@ -76,7 +77,9 @@ class Config(msgspec.Struct, frozen=True):
         try:
             return path.read_text().strip()
         except OSError as error:
-            raise ConfigError(f"{path}: cannot read the {user} secret: {error.strerror}") from None
+            raise ConfigError(
+                f"Cannot read the {user} secret from {path}: {error.strerror}."
+            ) from None
 
 
 class _Version(msgspec.Struct, frozen=True):
@@ -92,8 +95,9 @@ def load(path: Path) -> Config:
         header = msgspec.json.decode(path.read_bytes(), type=_Version)
         if header.format > FORMAT:
             raise ConfigError(
-                f"{path}: is of format {header.format}, which faultline {header.version} wrote;"
-                f" these programs read up to {FORMAT}: run `fab provision` of that version"
+                f"{path} was written by faultline {header.version} in format {header.format}, but "
+                f"this host only supports formats up to {FORMAT}. Run `fab provision` with the "
+                "newer version."
             )
         # dec_hook converts paths, the only type here that JSON lacks.
         config = msgspec.json.decode(
@@ -102,9 +106,9 @@ def load(path: Path) -> Config:
         _export_credentials(config.credentials)
         return config
     except OSError as error:
-        raise ConfigError(f"{path}: {error.strerror}") from None
+        raise ConfigError(f"Cannot read {path}: {error.strerror}.") from None
     except ValueError as error:
-        raise ConfigError(f"{path}: {error}; run `fab provision` again") from None
+        raise ConfigError(f"{path}: {sentence(error)} Run `fab provision` again.") from None
 
 
 def _export_credentials(path: Path | None) -> None:

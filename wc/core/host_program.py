@@ -19,5 +19,7 @@ def parser(
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog=f"exit codes: {codes}; 2 bad configuration\nexample: python -m {module} {example}",
     )
-    result.add_argument("--config", type=Path, required=True, help="this host's settings, in etc/")
+    result.add_argument(
+        "--config", type=Path, required=True, help="Path to this host's configuration file."
+    )
     return result

@@ -21,6 +21,6 @@ def controller_mismatch() -> str:
     if controller == str(FORMAT):
         return ""
     return (
-        f"this host's programs speak format {FORMAT}, and the controller format {controller}:"
-        " nothing was done; run `fab provision` with the newer of the two versions, and use that"
+        f"This host uses format {FORMAT}, but the controller uses format {controller}. Nothing "
+        "was changed. Switch to the newer of the two faultline versions and run `fab provision`."
     )

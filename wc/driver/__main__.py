@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 def main(argv: list[str] | None = None) -> int:
-    parser = host_program.parser("wc.driver", daemon.__doc__, "0 asked to stop")
+    parser = host_program.parser("wc.driver", daemon.__doc__, "0 clean shutdown")
     options = parser.parse_args(argv)
     logs.start()
     try:

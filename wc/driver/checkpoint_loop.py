@@ -72,6 +72,6 @@ class CheckpointLoop(threading.Thread):
     def _take(self, memory: int) -> None:
         checkpoint = checkpoints.take(self._server, self._config)
         if checkpoint.error:
-            log.warning("the checkpoint failed: %s", checkpoint.error)
+            log.warning("checkpoint failed: %s", checkpoint.error)
         elif memory >= MEASURED_BYTES:
             self._byte_seconds = checkpoint.milliseconds / 1000 / memory

@@ -23,6 +23,7 @@ from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.config import Config
+from wc.core.messages import plural
 from wc.counts.delta import DeltaError
 from wc.driver.checkpoint_loop import CheckpointLoop
 from wc.driver.job_loop import JobRun
@@ -136,13 +137,14 @@ class Driver:
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:
         if foreign := sorted(set(spec.origins) - self.replicas.by_name.keys()):
             raise SpecError(
-                f"job {spec.name} has splits of {', '.join(foreign)}, not of this cluster, whose "
-                f"replicas are {', '.join(sorted(self.replicas.by_name))}; put the host back into "
-                "the inventory, or fab delete-job"
+                f"Job {spec.name} has splits assigned to {', '.join(foreign)}, but this cluster "
+                f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
+                "hosts back to the inventory, or run `fab delete-job`."
             )
         run = JobRun(folder, self.replicas, self.config)
         manifest = run.outbox.manifest
-        log.info("%s: %d splits, %d bytes", folder.name, manifest.total, manifest.total_bytes)
+        splits, size = plural(manifest.total, "split"), plural(manifest.total_bytes, "byte")
+        log.info("%s: %s, %s", folder.name, splits, size)
         thread = threading.Thread(target=self._run, args=(run,), name=folder.name, daemon=True)
         self._running[folder.name] = thread, run
         thread.start()
@@ -165,7 +167,7 @@ class Driver:
         try:
             self._deletion.run()
         except OSError as error:
-            log.error("a deleted job's folder cannot be removed: %s", error)
+            log.error("cannot remove the directory of a deleted job: %s", error)
 
     def _publish_earlier_jobs(self) -> None:
         with suppress(Unavailable, DeltaError):  # until the marker changes, once a minute at least
@@ -240,7 +242,7 @@ class Driver:
                 folded = shared.fold()
         except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
             if not isinstance(error, BaseChanged):
-                log.error("%s: cannot be compacted: %s", folder.path, error)
+                log.error("%s: compaction failed: %s", folder.path, error)
             ended.since = time.monotonic()  # tried again later
             return
         if folded is None:
@@ -248,7 +250,7 @@ class Driver:
         # The next audit tries again if a replica has lost dots, or another driver is late.
         ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
         if folded:
-            log.info("%s: folded %d splits into bases", folder.name, folded)
+            log.info("%s: compacted %s", folder.name, plural(folded, "split"))
 
 
 def _next_time(begun: float, seconds: float) -> float:

@@ -24,6 +24,7 @@ from wc.core import repairs
 from wc.core.config import Config
 from wc.core.files import atomic_file
 from wc.core.flow import pacing
+from wc.core.messages import plural
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
 from wc.driver.loss_watch import LostSplitCounter
@@ -338,7 +339,7 @@ class JobRun:
     def _recount(self, disputed: list[str]) -> None:
         """Unapply disputed dots on all replicas, so that their splits are counted again."""
         log.error(
-            "%s: replicas have different counts of the same splits, which are counted again: %s",
+            "%s: recounting splits whose counts differ between replicas: %s",
             self.spec.name, ", ".join(disputed),
         )  # fmt: skip
         seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
@@ -356,7 +357,7 @@ class JobRun:
         if not copies:
             self._interval.lengthen()  # the job may wait for a person
         if report.copied:
-            log.info("%s: copied %d dots between replicas", self.spec.name, report.copied)
+            log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
             losses.add(self.folder.path, "driver", copied=report.copied)
             repairs.note_copied(self.folder.path, "driver", report.received)
         return report
@@ -383,7 +384,9 @@ class JobRun:
             self.publishing = False
         self._leadership.withdraw()
         seconds = time.monotonic() - begun
-        log.info("%s: published %d words in %.1f s", self.spec.name, extent.words, seconds)
+        log.info(
+            "%s: published %s in %.1f s", self.spec.name, plural(extent.words, "word"), seconds
+        )
         return True
 
     def _sum(self, status: JobStatus) -> Sum | None:
@@ -392,7 +395,7 @@ class JobRun:
         if self._leadership.is_follower():
             if (offered := self._leadership.take(status.digest)) is not None:
                 self._counted = time.time()
-                log.info("%s: summed up by another driver", self.spec.name)
+                log.info("%s: using the totals computed by another driver", self.spec.name)
                 return offered
             if not self._leadership.is_late(status.digest):
                 self._interval.shorten()
@@ -455,4 +458,4 @@ class JobRun:
         self.folder.write_outcome(outcome)
         with suppress(Unavailable):  # the driver's audit closes it later
             self.own.registry.close(self.spec.name)
-        log.info("%s: ended after %.1f s", self.spec.name, outcome["seconds"])
+        log.info("%s: finished in %.1f s", self.spec.name, outcome["seconds"])

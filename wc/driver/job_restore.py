@@ -56,15 +56,15 @@ def _make(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: str) -> 
     try:
         manifest = manifest_file.unpack(packed)
     except ManifestError as error:
-        log.error("%s: cannot be restored: %s", spec.name, error)
+        log.error("%s: cannot restore the job: %s", spec.name, error)
         return False
     try:
         folder.prepare(spec, manifest, activate=True)
         folder.write_restored(manifest.revision)
     except (OSError, SpecError) as error:
-        log.error("%s: cannot be restored: %s", spec.name, error)
+        log.error("%s: cannot restore the job: %s", spec.name, error)
         return False
-    log.warning("%s: the folder was missing, made again from a peer's copy", spec.name)
+    log.warning("%s: restored the missing job directory from a replica", spec.name)
     return True
 
 
@@ -82,4 +82,4 @@ def publish_earlier_jobs(own: Replica) -> None:
         if store.status(spec.origins).digest == status.digest:  # else a later call publishes it
             words = len(view.tally)
             store.publish(own.name, view.tally, status.digest, spec.publish, words)
-            log.info("%s: published, as this host joined after the job's start", spec.name)
+            log.info("%s: published the counts (this host joined after the job started)", spec.name)

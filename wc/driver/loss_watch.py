@@ -15,6 +15,7 @@ from collections.abc import Iterable
 
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
+from wc.core.messages import plural
 from wc.crdt.status import OriginStatus
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
@@ -59,7 +60,7 @@ class LostSplitCounter:
             return
         lost = bitmap.difference(self._seen, bitmap.union([d.applied for d in answers.values()]))
         if number := bitmap.count(lost):
-            log.warning("%s: %d splits of %s were lost", job, number, self._origin)
+            log.warning("%s: lost %s from %s", job, plural(number, "split"), self._origin)
             losses.add(self._folder.path, "driver", recounted=number)
             self._seen = bitmap.difference(self._seen, lost)
 

@@ -9,6 +9,7 @@ import time
 
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core.messages import plural
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.bases.compaction import compact
@@ -56,13 +57,13 @@ class MidJobCompaction:
             limits = self._limits(status)
             folded = self._fold_stream(status, limits) if self._spec.stream else self._fold(limits)
             if folded:
-                log.info("%s: folded %d splits into bases", self._spec.name, folded)
+                log.info("%s: compacted %s", self._spec.name, plural(folded, "split"))
             elif folded is not None and self._spec.stream:
                 pause = RETRY_SECONDS
         except BaseChanged:
             pause = RETRY_SECONDS
         except (OSError, sqlite3.Error, BaseTooLarge) as error:
-            log.error("%s: cannot be compacted: %s", self._spec.name, error)
+            log.error("%s: compaction failed: %s", self._spec.name, error)
             # A later base would be larger.
             pause = math.inf if isinstance(error, BaseTooLarge) else RETRY_SECONDS
             self.has_bases_ahead = False

@@ -89,8 +89,8 @@ class ProgressReport:
         self._high = own.origins[self._host].high
         revision, job = self._outbox.manifest.revision, self._folder.name
         reason = (
-            f"away, and only it can tell if revision {revision} is active there; if it is lost for "
-            f"good: fab provision, then fab start-job --update --name {job}"
+            f"unreachable, so it cannot confirm revision {revision}; if the host is permanently "
+            f"lost, run `fab provision` and then `fab start-job --update --name {job}`"
         )
         unconfirmed = {
             f"origin {name}": reason
@@ -98,7 +98,7 @@ class ProgressReport:
             if own.origins[name].revision < revision
         }
         if new := unconfirmed.keys() - self._unconfirmed.keys():
-            log.warning("%s: waits for %s: %s", job, ", ".join(sorted(new)), reason)
+            log.warning("%s: waiting for %s: %s", job, ", ".join(sorted(new)), reason)
         self._unconfirmed = unconfirmed
 
     def _figures(self) -> dict[str, Any]:

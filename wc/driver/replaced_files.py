@@ -54,11 +54,11 @@ class ReplacedFiles:
                 seqs += splits
                 continue
             error = (
-                f"{printable(file.path)} changed while it was counted; "
-                f"`fab start-job --update --name {self._job}` counts it again"
+                f"{printable(file.path)} changed while it was being counted. "
+                f"Run `fab start-job --update --name {self._job}` to recount it."
             )
             self.mixed[f"{self._origin}/{splits[0]}"] = {"error": error}
         if seqs:
-            log.warning("%s: %d splits of replaced files are counted again", self._job, len(seqs))
+            log.warning("%s: recounting %d splits from replaced files", self._job, len(seqs))
             self._replicas.ask_all(lambda r: r.job(self._job).unapply(self._origin, seqs))
         return seqs

@@ -102,7 +102,7 @@ class SumLeadership:
             try:
                 self._own.job(self._job).offer_sum(state, total.tally.pack(), total.distinct)
             except Rejected as error:  # perhaps no free memory: the other drivers fold
-                log.warning("%s: the sum is not offered: %s", self._job, error)
+                log.warning("%s: cannot share the totals with other drivers: %s", self._job, error)
         return total
 
     def withdraw(self) -> None:
@@ -127,7 +127,7 @@ class SumLeadership:
         try:
             tally.add(packed)
         except DeltaError as error:
-            log.error("%s: the sum of %s is damaged: %s", self._job, leader.name, error)
+            log.error("%s: the totals from %s are corrupt: %s", self._job, leader.name, error)
             return None
         return Sum(tally, distinct)
 

@@ -26,24 +26,21 @@ BYTES = 4096
 #: Maximum number of decompressed bytes of a smaller file that are checked.
 SMALL_BYTES = 1 << 20
 
-_SAVE_AS_TEXT = "open it, and save it as plain text in UTF-8"
+_SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
 #: Formats by the first bytes, with what the file is and what to do; the first that matches counts.
 _FORMATS = tuple(
     (re.compile(start, re.DOTALL), text)
     for start, text in (
-        (rb"PK\x03\x04.*\0word/", f"is a Word document: {_SAVE_AS_TEXT}"),
-        (
-            rb"PK\x03\x04.*\0xl/",
-            "is an Excel workbook: open it, and save it as CSV in UTF-8",
-        ),
-        (rb"PK\x03\x04.*(\[Content|opendocument)", f"is an Office document: {_SAVE_AS_TEXT}"),
-        (rb"PK(\x03\x04|\x05\x06)", "is a zip archive: unpack it, and count its files"),
-        (rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", f"is an old Office document: {_SAVE_AS_TEXT}"),
-        (rb"\{\\rtf", f"is a document in Rich Text Format: {_SAVE_AS_TEXT}"),
-        (rb"%PDF-", "is a PDF document: extract its text, for example with pdftotext"),
+        (rb"PK\x03\x04.*\0word/", f"is a Word document. {_SAVE_AS_TEXT}"),
+        (rb"PK\x03\x04.*\0xl/", "is an Excel workbook. Open it and save it as CSV in UTF-8."),
+        (rb"PK\x03\x04.*(\[Content|opendocument)", f"is an Office document. {_SAVE_AS_TEXT}"),
+        (rb"PK(\x03\x04|\x05\x06)", "is a zip archive. Extract it and count the files inside."),
+        (rb"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", f"is a legacy Office document. {_SAVE_AS_TEXT}"),
+        (rb"\{\\rtf", f"is a Rich Text Format document. {_SAVE_AS_TEXT}"),
+        (rb"%PDF-", "is a PDF document. Extract its text first, for example with `pdftotext`."),
         (
             rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x04\x22\x4d\x18|\x1f\x9d",
-            "is packed in a format that is not read here: unpack it",
+            "uses an unsupported compression format. Decompress it first.",
         ),
     )
 )
@@ -85,7 +82,7 @@ def examine(
         try:
             content = _decompressed_head(path, head, kind)
         except Damaged as error:
-            return kind, f"is {error}"
+            return kind, f"cannot be decompressed. {error}"
     if special or tokenizer in _BY_TOKENIZER:
         return kind, refusal(path, kind, content, tokenizer, errors)
     return kind, ""
@@ -117,9 +114,9 @@ def _other_format(kind: Compression, content: bytes) -> str:
         if start.match(content):
             return text
     if kind in DECOMPRESSORS and (inner := compression(content)) in DECOMPRESSORS:
-        return f"is compressed twice: decompress it once ({kind} -d), and count the {inner} file"
+        return f"is compressed twice. Run `{kind} -d` on it and count the resulting {inner} file."
     if 0 in content and _is_tar(content):
-        return "is a tar archive: unpack it, and count its files"
+        return "is a tar archive. Extract it and count the files inside."
     return ""
 
 
@@ -128,16 +125,19 @@ def _other_encoding(path: str, kind: Compression, content: bytes, errors: str) -
     if not encoding and is_wide(content):
         encoding = likely_encoding(content) or "UTF-16LE"
     if encoding:
-        return f"is {encoding}, not UTF-8; {conversion(path, kind, encoding)}"
+        return f"is {encoding}, not UTF-8. {conversion(path, kind, encoding)}"
     try:
         codecs.utf_8_decode(content, "strict", len(content) < BYTES)
     except UnicodeDecodeError as error:
         if errors == "strict":
             return not_utf8(path, kind, error.start, content)
         if 0 in content:
-            return "is no text: it has zero bytes, and is not UTF-8"
+            return "is not a text file. It contains null bytes and is not valid UTF-8."
     if content.count(0) > len(content) // 2:
-        return "is no text: it begins with zero bytes, as after a crash or in a database"
+        return (
+            "is not a text file. It starts with mostly null bytes, so it may be a database or "
+            "a file corrupted by a crash."
+        )
     return ""
 
 

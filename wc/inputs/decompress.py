@@ -16,6 +16,7 @@ import zlib
 from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
+from wc.core.messages import sentence
 from wc.jobs.manifests.splits import Compression
 
 if sys.version_info >= (3, 14):
@@ -108,7 +109,7 @@ class _Content(io.RawIOBase):
                 buffer[: len(piece)] = piece
                 return len(piece)
             if ended and not self._stream.eof:
-                raise self._damaged("it ends too early")
+                raise self._damaged("unexpected end of file")
         return 0
 
     def _more(self) -> bytes:
@@ -127,9 +128,10 @@ class _Content(io.RawIOBase):
         return True
 
     def _damaged(self, reason: str) -> Damaged:
-        place = f", in what begins at byte {self._start}" if self._start else ""
+        place = f" starting at byte {self._start}" if self._start else ""
         return Damaged(
-            f"damaged or truncated {self._kind}: {reason}{place}; compress the text anew"
+            f"The {self._kind} data{place} is corrupt or truncated: {sentence(reason)} "
+            "Compress the original text again."
         )
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE, is_literal, unescape
+from wc.core.messages import plural
 from wc.inputs import beginning, storage
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand_url import expand_url
@@ -62,10 +63,12 @@ def expand(
         _require_good(pattern, files, problems, none_ok=none_ok)
         return files
     if not os.path.isabs(pattern):
-        raise InputError(f"{pattern}: give an absolute path, hosts have folders of their own")
+        raise InputError(
+            f"{pattern} must be an absolute path, because each host has its own working directory."
+        )
     name = unescape(pattern) if is_literal(pattern) and not os.path.isfile(pattern) else pattern
     if os.path.isdir(name):  # Path.is_dir would raise in a closed folder
-        raise InputError(f"{name} is a directory: name its files, for example {pattern}/*.txt")
+        raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     files, problems = [], []
     walk = Walk(pattern, lambda: progress(len(files)))
     # A file's own name may have brackets in it.
@@ -82,14 +85,16 @@ def expand(
             if len(files) % PROGRESS_FILES == 0:
                 progress(len(files))
             if len(files) > MOST_FILES:
-                raise InputError(f"{pattern} matches more than {MOST_FILES:,} files: name fewer")
+                raise InputError(
+                    f"{pattern} matches more than {MOST_FILES:,} files. Use a narrower glob."
+                )
     except OSError as error:  # no file may be left out of the counts
-        raise InputError(f"{printable(error.filename or pattern)}: {error.strerror}") from None
+        raise InputError(f"{printable(error.filename or pattern)}: {error.strerror}.") from None
     if walk.closed:
         raise InputError(
-            f"{pattern}: the workers' user ({_user()}) may not enter {_names(walk.closed)}; "
-            "name other files, or allow it: "
-            f"setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.closed[0]))}"
+            f"{pattern}: The worker user ({_user()}) cannot access {_names(walk.closed)}. "
+            "Choose other files, or grant access with "
+            f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.closed[0]))}`."
         )
     _require_good(pattern, files, problems, none_ok=none_ok)
     files.sort(key=itemgetter(0))  # by path: comparing whole tuples takes five times as long
@@ -102,11 +107,11 @@ def _require_good(
     if problems:
         problems.sort()
         lines = "\n  ".join([*problems[:NAMED], *_more(problems)])
-        number = len(problems) + len(files)
-        raise InputError(f"{len(problems)} of {number} inputs cannot be read:\n  {lines}")
+        inputs = plural(len(problems) + len(files), "input")
+        raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
         reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
-        raise InputError(f"no file matches {pattern}{reason}")
+        raise InputError(f"No files match {pattern}.{reason}")
 
 
 def expand_all(
@@ -168,10 +173,12 @@ def inspect(
     _require_regular(path, status.st_mode)
     if len(head) != min(status.st_size, beginning.BYTES):
         if os.stat(path).st_size != status.st_size:
-            raise InputError(f"{printable(path)} is being written: wait until it is complete")
+            raise InputError(
+                f"{printable(path)} is still being written. Try again when it is complete."
+            )
         raise InputError(
-            f"{printable(path)}: its reported size ({status.st_size} bytes) differs from its "
-            "content, as in /proc and /sys: copy it, and count the copy"
+            f"{printable(path)}: The reported size ({status.st_size} bytes) does not match the "
+            "content, which is typical of files in /proc and /sys. Count a copy of it instead."
         )
     kind, reason = beginning.examine(path, head, tokenizer, errors)
     if reason:
@@ -182,15 +189,18 @@ def inspect(
 
 def _require_regular(path: str, mode: int) -> None:
     if not stat.S_ISREG(mode):
-        raise InputError(f"{printable(path)} is not a regular file")
+        raise InputError(f"{printable(path)} is not a regular file.")
 
 
 def failure_reason(path: str, error: OSError) -> str:
     """Return why a file cannot be read, and what to do."""
     path = printable(path)
     if not isinstance(error, PermissionError):
-        return f"{path}: {error.strerror}"
-    return f"{path}: the workers' user ({_user()}) may not read it; allow it with chmod or setfacl"
+        return f"{path}: {error.strerror}."
+    return (
+        f"{path} is not readable by the worker user ({_user()}). "
+        "Grant access with `chmod` or `setfacl`."
+    )
 
 
 def _no_match_reason(pattern: str) -> str:
@@ -202,14 +212,14 @@ def _no_match_reason(pattern: str) -> str:
         if "[" in parts[depth - 1] and os.path.exists(path):
             escaped = "/".join([path.replace("[", "[[]"), *parts[depth:]])
             return (
-                f": {path} exists, but in a glob [...] matches any one of these characters; "
-                f"for a literal [ write [[], as in '{escaped}'"
+                f" {path} exists, but square brackets are wildcards in a glob. "
+                f"To match a literal [, write [[], as in '{escaped}'."
             )
     for folder in reversed(Path(pattern).parents):
         if folder.is_dir() and not os.access(folder, os.X_OK | os.R_OK):
             return (
-                f": the workers' user ({_user()}) may not enter {folder}; "
-                f"move the files, or allow it: setfacl -m u:{_user()}:rx {folder}"
+                f" The worker user ({_user()}) cannot access {folder}. "
+                f"Move the files, or grant access with `setfacl -m u:{_user()}:rx {folder}`."
             )
     return ""
 

@@ -86,7 +86,7 @@ def _every_folder(system: Any) -> Iterator[None]:
         except FileNotFoundError:
             raise
         except OSError as error:  # find ignores these
-            raise RuntimeError(f"{path} cannot be listed: {error}") from error
+            raise RuntimeError(f"Cannot list {path}: {error}") from error
 
     system.ls = ls
     try:

@@ -34,8 +34,8 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
     not_ascii = len(text) - len(text.encode("ascii", "ignore"))
     if not_ascii >= 2 * text.count("\ufffd"):
         return (
-            f"is not UTF-8 at {place}, but is elsewhere: mend it there, or count with "
-            "--encoding-errors replace"
+            f"is not valid UTF-8 at {place}, although the surrounding text is. Fix the file, or "
+            "use --encoding-errors replace."
         )
     line = before.rfind(NEWLINE) + 1
     if encoding := likely_encoding(content[line:][:NEAR_BYTES]):
@@ -43,10 +43,13 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
         rest = content[at:][:WORD_BYTES].split()[:1]
         reads = b"".join([begun, *rest])[:WORD_BYTES].decode(encoding, "ignore")
         return (
-            f"is not UTF-8 at {place}, but probably {encoding} ({reads!r}); "
-            f"{conversion(path, kind, encoding)}"
+            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}, in which the "
+            f"text reads {reads!r}. {conversion(path, kind, encoding)}"
         )
-    return f"is not UTF-8 at {place}; is it text? If so, {conversion(path, kind, 'ENCODING')}"
+    return (
+        f"is not valid UTF-8 at {place}. Check that it is a text file and find out its encoding. "
+        f"{conversion(path, kind, 'ENCODING')}"
+    )
 
 
 def explain(path: str, offset: int) -> str:
@@ -62,14 +65,14 @@ def explain(path: str, offset: int) -> str:
                 begin = content.seek(offset - NEAR_BYTES)
             return not_utf8(path, kind, offset, content.read(offset - begin + NEAR_BYTES), begin)
     except (OSError, Damaged):  # such as a compressed file, in which nobody can seek
-        return f"is not UTF-8 at byte {offset}"
+        return f"is not valid UTF-8 at byte {offset}."
 
 
 def conversion(path: str, kind: Compression, encoding: str) -> str:
     """Return the command that converts a file to UTF-8; ``kind`` is also its program's name."""
-    todo = "convert it"
+    action = "Convert it"
     if storage.is_url(path):
-        todo, path = "download and convert it", path.partition("?")[0].rpartition("/")[2]
+        action, path = "Download it, convert it", path.partition("?")[0].rpartition("/")[2]
     name, iconv = shlex.quote(printable(path)), f"iconv -f {encoding} -t UTF-8"
     command = f"{kind} -dc {name} | {iconv}" if kind in DECOMPRESSORS else f"{iconv} {name}"
-    return f"{todo}: {command} > {name}.utf-8, and replace it by that copy"
+    return f"{action} with `{command} > {name}.utf-8` and replace the original with the result."

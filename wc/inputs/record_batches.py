@@ -24,7 +24,9 @@ def record_batches(path: str, records: int) -> Iterator[tuple[int, int]]:
     """Yield offset and length of each batch of ``records`` records; the last may have fewer.
     Raises OSError, and BadRecord for a file without a header."""
     if "://" in path:
-        raise BadRecord(f"{printable(path)}: a stream of tweets needs a file of the hosts")
+        raise BadRecord(
+            f"{printable(path)}: Cannot stream tweets from a URL. Copy the file to the hosts first."
+        )
     with open(path, "rb") as file:
         size = os.fstat(file.fileno()).st_size
         found, begin = _header(path, lambda at, length: os.pread(file.fileno(), length, at))
@@ -57,5 +59,5 @@ def _header(path: str, read_at: Callable[[int, int], bytes]) -> tuple[Header, by
         if found := find_header(text[mark:]):
             return found, text[: mark + found.size].encode(errors="surrogateescape")
         if len(begin) < size or size > LONGEST_RECORD:
-            raise BadRecord(f"{path}: no header, or nothing after it")
+            raise BadRecord(f"{path} must contain a header followed by at least one record.")
         size *= 16

@@ -10,6 +10,7 @@ import fcntl
 from pathlib import Path
 
 from wc.core.files import atomic_file
+from wc.core.messages import sentence
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 
@@ -33,4 +34,7 @@ def write(folder: Path, files: int) -> None:
                     text = text.replace(b"|", b"")  # the borders of tables are no words
                     atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
     except (ImportError, OSError) as error:
-        raise InputError(f"no sample text ({error}): name files, --input '/path/*.txt'") from None
+        raise InputError(
+            f"Cannot create the sample text: {sentence(error)} "
+            "Use --input '/path/*.txt' to count your own files."
+        ) from None

@@ -64,7 +64,7 @@ def _content(file: SharedFile) -> bytes:
         while len(data) < file.size:
             piece = os.read(descriptor, file.size - len(data))
             if not piece:
-                raise InputChanged(file.path, f"{file.size} bytes", f"its end at byte {len(data)}")
+                raise InputChanged(file.path, f"{file.size} bytes", f"only {len(data)}")
             data += piece
         require_unchanged(file, descriptor)
         return data

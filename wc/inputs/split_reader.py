@@ -26,8 +26,9 @@ class InputChanged(OSError):
 
     def __init__(self, path: str, expected: str, actual: str) -> None:
         super().__init__(
-            f"{printable(path)} changed after the job was planned: expected {expected}, "
-            f"found {actual}; restore the file, or count the new one with start-job --update"
+            f"{printable(path)} changed after the job was planned. Expected {expected}, but "
+            f"found {actual}. Restore the file, or run `fab start-job --update` to count the new "
+            "version."
         )
         self.path = path
         self.expected = expected
@@ -54,8 +55,8 @@ class SplitReader(Iterator[bytes]):
         whole = split.compression in DECOMPRESSORS or not (splittable or records)
         if whole and (split.offset, split.length) != (0, split.size):
             raise ValueError(
-                f"{printable(split.path)}: split [{split.offset}, {split.offset + split.length}) "
-                f"of a file that must be read whole, [0, {split.size})"
+                f"{printable(split.path)} must be read whole (bytes 0 to {split.size}), but the "
+                f"split covers bytes {split.offset} to {split.offset + split.length}."
             )
         self.start = 0
         """Offset in the file at which the stream begins; valid once a piece was read. In a
@@ -95,9 +96,7 @@ class SplitReader(Iterator[bytes]):
             file.seek(offset)
             data = file.read(length)
             if len(data) < min(length, split.size - offset):
-                raise InputChanged(
-                    split.path, f"{split.size} bytes", f"its end at byte {offset + len(data)}"
-                )
+                raise InputChanged(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
             return data
 
         end = split.offset + split.length
@@ -146,6 +145,6 @@ def require_unchanged(
         version = "version {}" if storage.is_url(planned.path) else "mtime {} ns"
         raise InputChanged(
             planned.path,
-            f"{planned.size} bytes of {version.format(planned.mtime_ns)}",
-            f"{actual.size} bytes of {version.format(actual.version)}",
+            f"{planned.size} bytes ({version.format(planned.mtime_ns)})",
+            f"{actual.size} bytes ({version.format(actual.version)})",
         )

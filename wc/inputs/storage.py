@@ -102,18 +102,23 @@ def translate_errors(url: str) -> Iterator[None]:
     try:
         yield
     except FileNotFoundError:
-        raise StorageError(f"{name}: there is no such file") from None
+        raise StorageError(f"{name}: No such file.") from None
     except StorageError:
         raise
     except Exception as error:
         reason = " ".join(str(error).split("Debug source")[0].split())
         if "PROPFIND" in reason:  # obstore asked a web server if a missing file is a folder
-            reason = "there is no such file"
+            reason = "No such file."
         elif re.search("Range request not supported|non-partial response", reason):
-            reason = "the server sends no parts of a file (Range): download it, and count the copy"
+            reason = (
+                "The server does not support Range requests. Download the file and count the copy."
+            )
         elif name != url and (code := re.search(r"status code: (\d+[\w ]*)", reason)):
             # The rest is the server's answer, which may repeat the signature.
-            reason = f"the server answers {code[1]}; is the link complete, and has it not expired?"
+            reason = (
+                f"The server responded with {code[1]}. "
+                "Check that the URL is complete and has not expired."
+            )
         elif name != url:
             reason = re.sub(r"\?\S+", "", reason)
         # A traceback would show the cause, with the whole link.

@@ -36,15 +36,21 @@ def _doubt(header: Header, text: str, end: bytes) -> str:
     if name != COLUMN:
         for line in re.split(r"\r*\n|\r", rest)[:2]:
             if COLUMN in names_in(line):
-                return f"has two headers, with {name!r} and with {COLUMN!r}: delete one of them"
+                return (
+                    f"has two header rows, one with {name!r} and one with {COLUMN!r}. "
+                    "Delete one of them."
+                )
     record = header.layout.record.match(rest)
     is_last = header.column == len(header.names) - 1
     if header.layout.line_end == "\n" and is_last and record and record[1].endswith("\r\n"):
-        return "has two kinds of line ends, and \\r would count as part of words: use dos2unix"
+        return (
+            "has mixed line endings, so \\r would be counted as part of some words. "
+            "Convert it with `dos2unix`."
+        )
     last = re.split(rb"[\r\n]+", end.rstrip(b" \r\n"))[-1]
     if header.layout.separator.encode() in last and not last.strip(b" \t,;|"):
         return (
-            "ends in rows without any value, which would count as `nan`: delete them, and save "
-            "the file again"
+            "ends with empty rows, which would be counted as the word 'nan'. Delete them and save "
+            "the file again."
         )
     return ""

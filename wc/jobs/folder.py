@@ -119,8 +119,8 @@ class JobFolder:
         """
         if spec.name in tombstones.read(self.path.parent):
             raise SpecError(
-                f"job {spec.name}: a job of this name was deleted, and names are not used twice; "
-                "choose another --name"
+                f"A job named {spec.name} was deleted, and its name cannot be reused. "
+                "Choose a different --name."
             )
         atomic_file.make_folder(self.path)
         self.path.chmod(0o700)  # an input may be a signed link
@@ -142,7 +142,7 @@ class JobFolder:
         controller's of the same name.
         """
         if not self.path.is_dir():
-            raise FileNotFoundError(f"{self.path}: no such job")
+            raise FileNotFoundError(f"{self.path}: No such job.")
         with self._locked():
             spec = self.spec() or JobSpec.from_json(self._pending.read_text())
             if created not in (None, spec.created):
@@ -168,14 +168,14 @@ class JobFolder:
         if following.exists() and manifest_file.revision(following) == revision:
             atomic_file.rename(following, self.manifest_path)
         elif manifest_file.revision(self.manifest_path) != revision:
-            raise FileNotFoundError(f"{following}: revision {revision} was not prepared")
+            raise FileNotFoundError(f"{following}: Revision {revision} has not been prepared.")
         self.reopen()
 
     def end_stream(self) -> None:
         """Ask the driver to inject no more inputs. Idempotent. Raises FileNotFoundError if no
         stream has started here."""
         if (spec := self.spec()) is None or spec.stream is None:
-            raise FileNotFoundError(f"{self.path}: no stream has started here")
+            raise FileNotFoundError(f"{self.path}: No stream has been started on this host.")
         if self.outcome() is None:
             atomic_file.write(self._ending, "")
             wakeup_pipe.notify(self.path.parent)
@@ -220,7 +220,7 @@ class JobFolder:
         """Return {"HOST/driver": reason} if the disk is full, which the driver cannot record."""
         jobs = self.path.parent
         is_full = shutil.disk_usage(jobs).free < FULL_BYTES
-        return {f"{host}/driver": f"the disk of {jobs} is full"} if is_full else {}
+        return {f"{host}/driver": f"the disk containing {jobs} is full"} if is_full else {}
 
     def write_wait(self, worker: str, reason: str) -> None:
         """Record why a worker of this host waits; "" if it does not wait. Not durable."""
@@ -290,4 +290,7 @@ def folders(jobs: Path) -> Iterator[JobFolder]:
 
 
 def _started_by_another(job: str) -> str:
-    return f"job {job} was started before by another controller; repeat the command to attach to it"
+    return (
+        f"Job {job} was already started by another controller. "
+        "Run the command again to attach to it."
+    )

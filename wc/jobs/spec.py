@@ -92,19 +92,19 @@ class JobSpec:
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):
             raise SpecError(
-                f"job name {self.name!r}: use 1 to 64 letters, digits, '.', '_' or '-', "
-                "beginning with a letter or digit"
+                f"Invalid job name {self.name!r}. Use 1 to 64 letters, digits, '.', '_' or '-', "
+                "starting with a letter or digit."
             )
         if self.errors not in ("strict", "replace"):
-            raise SpecError(f"encoding errors {self.errors!r}: allowed are strict and replace")
+            raise SpecError(f"--encoding-errors must be strict or replace, got {self.errors!r}.")
         if self.split_bytes < 1:
-            raise SpecError(f"split size {self.split_bytes}: must be at least 1 byte")
+            raise SpecError(f"The split size must be at least 1 byte, got {self.split_bytes}.")
         if self.publish < 0:
-            raise SpecError(f"publish {self.publish}: must be 0 (all words) or more")
+            raise SpecError(f"--publish must be positive, or 0 for all words, got {self.publish}.")
         if self.commit not in COMMITS:
-            raise SpecError(f"commit {self.commit!r}: allowed are {', '.join(COMMITS)}")
+            raise SpecError(f"--commit must be one of {', '.join(COMMITS)}, got {self.commit!r}.")
         if not self.origins:
-            raise SpecError(f"job {self.name}: no origin has any input")
+            raise SpecError(f"job {self.name}: No host has any input files.")
 
     @property
     def has_deltas(self) -> bool:
@@ -134,15 +134,17 @@ class JobSpec:
             raw = json.loads(text)
             if unknown := sorted(raw.keys() - {field.name for field in fields(cls)}):
                 raise SpecError(
-                    f"job {raw.get('name')}: a later version wrote its specification, with "
-                    f"{', '.join(unknown)}; run `fab provision` from that version"
+                    f"job {raw.get('name')}: The job uses options from a newer version of "
+                    f"faultline ({', '.join(unknown)}). Run `fab provision` with that version."
                 )
             for field in fields(cls):
                 value = raw.get(field.name, field.default)
                 if value is MISSING or not isinstance(value, _KINDS[str(field.type)]):
-                    raise SpecError(f"not a job specification: {field.name} is no {field.type}")
+                    raise SpecError(
+                        f"Invalid job specification: {field.name} must be of type {field.type}."
+                    )
             if not all(isinstance(origin, str) for origin in raw["origins"]):
-                raise SpecError("not a job specification: origins are no names")
+                raise SpecError("Invalid job specification: origins must be a list of host names.")
             sequences = {
                 "origins": tuple(raw["origins"]),
                 "encodings": tuple(raw.get("encodings", ())),
@@ -155,12 +157,12 @@ class JobSpec:
             spec = cls(**{**raw, **sequences, **parts})
             if spec.rule not in tokenizers.TOKENIZERS:
                 raise SpecError(
-                    f"job {spec.name}: this version has the tokenizers "
-                    f"{', '.join(tokenizers.TOKENIZERS)}, not {spec.rule!r}; "
-                    "run `fab provision` from the version that started it"
+                    f"job {spec.name}: Unknown tokenizer {spec.rule!r}. This version of faultline "
+                    f"supports {', '.join(tokenizers.TOKENIZERS)}. "
+                    "Run `fab provision` with the version that started the job."
                 )
             return spec
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             if isinstance(error, SpecError):
                 raise
-            raise SpecError(f"not a job specification: {error}") from None
+            raise SpecError(f"Invalid job specification: {error}") from None

@@ -31,4 +31,4 @@ class Stream(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def __post_init__(self) -> None:
         if self.policy not in POLICIES:
-            raise ValueError(f"policy {self.policy!r}: allowed are {', '.join(POLICIES)}")
+            raise ValueError(f"--policy must be one of {', '.join(POLICIES)}, got {self.policy!r}.")

@@ -45,7 +45,7 @@ def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
             break
         members[key[1]], end = json.JSONDecoder().raw_decode(request, key.end())
     if not members.keys() >= {"spec", "files"}:
-        raise ValueError("standard input is no JSON object with spec, files")
+        raise ValueError("Standard input must be a JSON object with the keys spec and files.")
     return JobSpec.from_json(json.dumps(members.pop("spec"))), members, peers
 
 

@@ -89,8 +89,8 @@ class Arrivals(FileSystemEventHandler):
             self._keep_watching(manifest)
         else:
             self.trouble = (
-                f"{printable(self._folder)} is not watched any more: this host lost its disk, and "
-                "with it the list of the files that had come; start another stream"
+                f"{printable(self._folder)} is no longer being watched because this host lost its "
+                "disk, including the list of files already received. Start a new stream."
             )
 
     def _keep_watching(self, manifest: StreamManifest) -> None:
@@ -225,11 +225,13 @@ class Arrivals(FileSystemEventHandler):
             self._take(manifest)
             time.sleep(POLL_SECONDS)
         for path in filter(os.path.exists, sorted(self._unfinished | self._ready.keys())):
-            reason = f"{printable(path)} was still being written when the stream ended"
-            remedy = f"once it is complete, run fab start-job --update --name {self._job.name}"
-            self._left_out.note(path, f"{reason}; {remedy}")
+            self._left_out.note(
+                path,
+                f"{printable(path)} was still being written when the stream ended. Once it is "
+                f"complete, run `fab start-job --update --name {self._job.name}`.",
+            )
         if self.trouble:
-            self._left_out.note(self._folder, f"{self.trouble}; files may be missing")
+            self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
 
     def _may_grow(self, path: str) -> bool:
         """Return True if a file came while nobody watched, and has changed a moment ago."""

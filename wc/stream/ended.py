@@ -36,10 +36,13 @@ def revisable(folder: JobFolder) -> Manifest:
     if spec is None or not isinstance(manifest, StreamManifest):
         return manifest
     if reason := fixed_reason(spec):
-        raise ValueError(f"stream {spec.name} stays as it is: {reason}; start another one")
+        raise ValueError(
+            f"Stream {spec.name} cannot be changed because {reason}. Start a new stream instead."
+        )
     if folder.outcome() is None:
         raise ValueError(
-            f"stream {spec.name} has not ended: wait, or end it: fab end-stream --job {spec.name}"
+            f"Stream {spec.name} is still running. Wait for it to finish, or run "
+            f"`fab end-stream --job {spec.name}`."
         )
     retracted = set(manifest.retracted())
     entries = (_entry(split, seq in retracted) for seq, split in manifest.splits(1, manifest.total))

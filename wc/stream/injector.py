@@ -22,6 +22,7 @@ from wc.backends.api import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
+from wc.core.messages import plural
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.stream import Stream
 from wc.stream.arrivals import POLL_SECONDS, Arrivals
@@ -98,14 +99,16 @@ class Injector(threading.Thread):
                 self._inject()
                 return
             except SplitsLost:
-                log.warning("%s: a Redis lost splits of %s: sent again", self._job, self._origin)
+                log.warning(
+                    "%s: Redis lost splits from %s, resending them", self._job, self._origin
+                )
             except Unavailable as error:
                 self._wait(RETRY_SECONDS, str(error))
             except OSError as error:
-                self._wait(1.0, f"new files cannot be recorded: {error}")
+                self._wait(1.0, f"cannot record new files: {error}")
             except Exception:
-                log.exception("%s: the injection of %s is interrupted", self._job, self._origin)
-                self._wait(1.0, "an unforeseen error, which the driver's log has")
+                log.exception("%s: failed to send splits from %s", self._job, self._origin)
+                self._wait(1.0, "unexpected error, see the driver log")
 
     def end(self) -> None:
         """Stop the injection, and return when no call is under way."""
@@ -232,8 +235,8 @@ class Injector(threading.Thread):
     def _why_no_room(self) -> str:
         inputs, size = self.in_flight
         if inputs >= self.max_inputs:
-            return f"{inputs:,} inputs are in flight"
-        return f"{size:,} bytes are in flight" if size >= self._most_bytes else self._fullest
+            return f"{plural(inputs, 'input')} in flight"
+        return f"{plural(size, 'byte')} in flight" if size >= self._most_bytes else self._fullest
 
     def _measure_memory(self) -> None:
         """Measure the free memory of every Redis; each origin may use an equal share of it."""
@@ -244,7 +247,7 @@ class Injector(threading.Thread):
             until = settled + (FULL * maximum - used) / self._manifest.of if maximum else inf
             if until < self._memory_until:
                 self._memory_until = until
-                self._fullest = f"the Redis of {name} uses {used:,} of {maximum:,} bytes"
+                self._fullest = f"Redis on {name} is using {used:,} of {maximum:,} bytes"
 
     def _inputs(self, splits: bytes) -> int:
         until = self._manifest.inputs_until
@@ -259,7 +262,7 @@ class Injector(threading.Thread):
             lambda replica: replica.job(self._job).retract(self._origin, marks)
         )
         if self._home.name not in answers:
-            raise Unavailable(self._home.name, "it has not confirmed which files are dropped")
+            raise Unavailable(self._home.name, "no response while recording dropped files")
         self.shed += sum(due.inputs for due in new)
         self.done = splits[-1].seq
 

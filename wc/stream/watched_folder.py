@@ -54,8 +54,8 @@ def watch(folder: str, handler: FileSystemEventHandler) -> InotifyObserver:
 def cannot_watch(folder: str, error: OSError) -> str:
     """Return why a folder cannot be watched, and what to do."""
     limit = LIMITS.get(error.errno or 0)
-    remedy = f"; raise this host's {limit} with sysctl -w" if limit else ""
-    return f"{printable(folder)} cannot be watched: {error.strerror}{remedy}"
+    remedy = f" Increase {limit} on this host with `sysctl -w`." if limit else ""
+    return f"Cannot watch {printable(folder)}: {error.strerror}.{remedy}"
 
 
 def require_watchable(folder: str) -> None:
@@ -65,14 +65,14 @@ def require_watchable(folder: str) -> None:
         name = printable(str(path))
         if not os.path.exists(path):
             raise InputError(
-                f"{name} does not exist: create it before the stream, or watch another folder"
+                f"{name} does not exist. Create it first, or watch a different directory."
             )
         if not os.path.isdir(path):
-            raise InputError(f"{name} is no folder: watch a folder, or send a file with --input")
+            raise InputError(f"{name} is not a directory. To stream a file, use --input instead.")
         if not os.access(path, os.X_OK | (os.R_OK if str(path) == folder else 0)):
             raise InputError(
-                f"the workers' user ({user}) may not enter {name}; watch another folder, or allow "
-                f"it: setfacl -m u:{user}:rx {shlex.quote(name)}"
+                f"The worker user ({user}) cannot access {name}. Watch a different directory, or "
+                f"grant access with `setfacl -m u:{user}:rx {shlex.quote(name)}`."
             )
     observer = watch(folder, FileSystemEventHandler())
     observer.stop()

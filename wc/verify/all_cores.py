@@ -24,6 +24,7 @@ from threading import Lock
 from typing import IO
 
 from wc.core.files.links import without_secret
+from wc.core.messages import sentence
 from wc.inputs import storage
 from wc.verify import serial_count, word_table
 from wc.verify.serial_count import Part, Progress
@@ -62,7 +63,7 @@ def count(
 
 def reason(error: Exception) -> str:
     """Return an error's message with its notes, which name the file."""
-    return "; ".join([str(error), *getattr(error, "__notes__", [])])
+    return " ".join(map(sentence, [error, *getattr(error, "__notes__", [])]))
 
 
 def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part]]:
@@ -107,7 +108,7 @@ def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
             else:
                 last = line.decode(errors="replace").strip()
     if helper.returncode < 0:
-        raise ValueError(f"a process of the recount was killed by signal {-helper.returncode}")
+        raise ValueError(f"A recount process was killed by signal {-helper.returncode}.")
     if helper.returncode:
         raise ValueError(last)
 

@@ -19,6 +19,7 @@ import msgspec
 from wc.backends.api import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.core.files.printable import printable
+from wc.core.messages import sentence
 from wc.counts.kernel import Tally
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
@@ -107,15 +108,17 @@ def _require_unchanged(file: Any, spec: JobSpec) -> None:
     except OSError as error:
         # A store's error names the file itself.
         reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
-        raise NotVerifiable(f"{reason}; {_update(spec)}") from None
+        raise NotVerifiable(f"{sentence(reason)} {_update(spec)}") from None
     if status != (file.size, file.mtime_ns):
-        raise NotVerifiable(f"{printable(file.path)} changed since it was counted; {_update(spec)}")
+        raise NotVerifiable(
+            f"{printable(file.path)} has changed since it was counted. {_update(spec)}"
+        )
 
 
 def _update(spec: JobSpec) -> str:
     if fixed_reason(spec):
-        return "start another stream to count it"
-    return f"`fab start-job --update --name {spec.name}` counts what changed"
+        return "Start a new stream to count the current files."
+    return f"Run `fab start-job --update --name {spec.name}` to update the counts."
 
 
 def compare(

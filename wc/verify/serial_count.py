@@ -92,7 +92,7 @@ def count_parts(
 ) -> Counter[str]:
     """Return the counts of all parts together. Raises as `count_file` does."""
     if tokenizer not in _COUNTERS:
-        raise ValueError(f"tokenizer {tokenizer!r}: one of {', '.join(_COUNTERS)} expected")
+        raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
     add, apply_rules = _COUNTERS[tokenizer]
     counts: Counter[str] = Counter()
     done = 0  # bytes of the parts before the current one
@@ -114,7 +114,7 @@ def count_parts(
             try:
                 add(counts, text, read)
             except ValueError as error:
-                error.add_note(f"while counting {part.path!r}")
+                error.add_note(f"The error occurred while counting {part.path!r}.")
                 raise
             done += disk.tell() - part.start
     if progress:
@@ -177,10 +177,10 @@ def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
                 try:
                     yield stream.decompress(data)
                 except DAMAGED as error:
-                    raise ValueError(f"the {kind} file is damaged: {error}") from None
+                    raise ValueError(f"The {kind} file is corrupt: {error}") from None
                 data = stream.unused_data if stream.eof else disk.read(CHUNK)
                 if not data and not stream.eof:
-                    raise ValueError(f"the {kind} file ends too early")
+                    raise ValueError(f"The {kind} file is truncated.")
 
 
 class _Chunks(RawIOBase):

@@ -35,7 +35,9 @@ def count(lines: Iterable[str], rules: int = 2) -> Counter[str]:
     header = next(records)
     for number, record in enumerate(records, start=2):
         if len(record) > len(header):
-            raise ValueError(f"record {number}: {len(record)} fields, header: {len(header)}")
+            raise ValueError(
+                f"Record {number} has {len(record)} fields, but the header has only {len(header)}."
+            )
         text = record[form.column] if form.column < len(record) else ""
         text = "nan" if text == "" or text in _NA else text
         counts.update(text.split(" "))
@@ -68,7 +70,9 @@ def count_records(
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
         if not {offset, offset + length} <= boundaries:
-            raise ValueError(f"{path}: bytes {offset} to {offset + length} are not whole records")
+            raise ValueError(
+                f"{path}: Bytes {offset} to {offset + length} contain a partial record."
+            )
         part = (header + data[offset : offset + length]).decode("utf-8", errors)
         counts.update({word: times * n for word, n in count([part], rules).items()})
     return counts
@@ -77,7 +81,7 @@ def count_records(
 def _plain_form(begin: str) -> _Form:
     header = next(_records(begin, _Form(",", "\n", False, 0, 0)), [])
     if "text" not in header:
-        raise ValueError(f"no column 'text' in the header {header!r:.200}")
+        raise ValueError(f"The header has no 'text' column: {header!r:.200}")
     return _Form(",", "\n", False, 0, header.index("text"))
 
 
@@ -97,7 +101,7 @@ def _form(begin: str) -> _Form:
         try:
             names = next(rows, [])
         except csv.Error as error:
-            raise ValueError(f"no header: {error}") from None
+            raise ValueError(f"Cannot parse the header: {error}") from None
         padded = len(names) > 1 and all(name[:1] == " " for name in names[1:])
         if padded:
             rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
@@ -110,7 +114,7 @@ def _form(begin: str) -> _Form:
         alike = [n for n, name in enumerate(names) if name.strip().lower() == "text"]
         similar = similar or [_Form(separator, line_end, padded, start, n) for n in alike]
     if len(similar) != 1:
-        raise ValueError(f"no column 'text' in the header {''.join(lines[:1])!r:.200}")
+        raise ValueError(f"The header has no 'text' column: {''.join(lines[:1])!r:.200}")
     return similar[0]
 
 
@@ -158,6 +162,6 @@ def _records(  # noqa: PLR0912  # a state machine is a list of cases
             if state != "blank line" or character not in " \t\n":
                 state = "in field"
     if state == "quoted":
-        raise ValueError("the file ends within quotes")
+        raise ValueError("The file ends inside a quoted field.")
     if state != "blank line":
         yield [*record, field]

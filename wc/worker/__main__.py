@@ -19,16 +19,16 @@ def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
         "wc.worker",
         daemon.__doc__,
-        "0 asked to stop, or the job is settled",
+        "0 clean shutdown or job finished",
         "--config etc/wc.json --index 0",
     )
     parser.add_argument(
         "--index",
         type=int,
         default=0,
-        help="number of this worker on its host, from 0 (default: 0)",
+        help="Zero-based index of this worker on its host (default: 0).",
     )
-    parser.add_argument("--job", help="work on this job only, and exit when it is settled")
+    parser.add_argument("--job", help="Work on this job only, and exit when it is finished.")
     options = parser.parse_args(argv)
     logs.start()
     try:

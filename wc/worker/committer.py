@@ -15,6 +15,7 @@ from pathlib import Path
 from wc.backends.api import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core.messages import plural
 from wc.worker.commit_variants import Deltas
 from wc.worker.crash_points import CrashPoints
 from wc.worker.wait_note import WaitNote
@@ -98,10 +99,10 @@ class Committer:
             if self._stopping():
                 raise ShutdownRequested
             if time.monotonic() > warn_at:
-                splits = "1 split" if len(commits) == 1 else f"{len(commits)} splits"
                 reason = (
-                    f"{len(acknowledged)} of {len(self._replicas.all)} replicas acknowledged "
-                    f"{splits} of {origin}; waiting for {quorum}"
+                    f"{len(acknowledged)} of {plural(len(self._replicas.all), 'replica')} "
+                    f"acknowledged {plural(len(commits), 'split')} from {origin}, but the write "
+                    f"quorum is {quorum}"
                 )
                 for name, trouble in self._replicas.failure_reasons().items():
                     reason += f"; replica {name}: {trouble}"

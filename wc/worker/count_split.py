@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from wc.backends.api import Claim
 from wc.core.files.links import without_secret
 from wc.core.files.printable import printable
+from wc.core.messages import plural, sentence
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
@@ -96,8 +97,9 @@ def count_split(
         delta = count()
         if len(delta) > LARGEST_DELTA:
             raise TooManyWords(
-                f"{split.describe()}: its counts take {len(delta):,} bytes, Redis stores "
-                f"{LARGEST_DELTA:,}; use a smaller --split-size, or cut a file that is read whole"
+                f"{split.describe()}: The counts take up {len(delta):,} bytes, which exceeds the "
+                f"Redis limit of {LARGEST_DELTA:,}. Use a smaller --split-size. If the file is "
+                "compressed or in CSV format, divide it into smaller files."
             )
         return delta
     except SplitAbandoned:
@@ -108,9 +110,11 @@ def count_split(
         if not final:
             log.exception("%s: %s", spec.name, split.describe())
         path, reason = _describe(error, pieces)
+        if isinstance(split, SharedSplit) and not spec.tasks:
+            reason = f"{sentence(reason)} {_affected_files(split)}"
         return Failure(
             {
-                "error": reason + ("" if spec.tasks else _affected_files(split)),
+                "error": reason,
                 "path": without_secret(path),
                 "offset": 0 if isinstance(split, SharedSplit) else split.offset,
                 "length": split.length,
@@ -139,16 +143,18 @@ def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
         # The word was just read. Replacing bad bytes makes a word up to three times as long, so in
         # the file it has at least a quarter of LONGEST_WORD bytes.
         path, offset = pieces.place(pieces.read - LONGEST_WORD // 4)
-        return path, f"{printable(path)}: {error} at byte {offset}; is it text?"
+        return path, (
+            f"{printable(path)} contains a word longer than {LONGEST_WORD >> 20} MiB at byte "
+            f"{offset}. Check that it is a text file."
+        )
     text, path = str(error), pieces.path
     name = printable(path)
     return path, text if name in text else f"{name}: {type(error).__name__}: {text}"
 
 
-def _affected_files(split: Split) -> str:
-    """Return a note on the other files of a failed split, which are not counted either."""
-    if not isinstance(split, SharedSplit):
-        return ""
-    others = split.file_count - 1
-    subject = "1 more file shares" if others == 1 else f"{others} more files share"
-    return f"; {subject} its split, to be counted once it is mended or taken out with fab retract"
+def _affected_files(split: SharedSplit) -> str:
+    """Explain that the other files in a failed split were not counted either."""
+    return (
+        f"This also blocks {plural(split.file_count - 1, 'other file')} in the same split until "
+        "you fix the file or remove it with `fab retract`."
+    )

@@ -53,7 +53,7 @@ class CrashPoints:
             order = json.loads(self._file.read_text())
             at = order["at"]
             if at not in NAMES:
-                raise ValueError(f"no crash point {at!r}; there are {', '.join(NAMES)}")
+                raise ValueError(f"Unknown crash point {at!r}. Choose from {', '.join(NAMES)}.")
             self._probability = float(order.get("probability", 1.0))
             self._once = bool(order.get("once", True))
             self._random = random.Random(order.get("seed"))  # noqa: S311

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 
 from wc.backends.api import Claim, Unavailable
 from wc.backends.replica_set import ReplicaSet
+from wc.core.messages import plural
 
 log = logging.getLogger(__name__)
 
@@ -70,7 +71,7 @@ class LeaseKeeper:
             renewed = replica.queue(job).renew(self._consumer, origin, entries)
         except Unavailable as error:
             # The split may be counted twice, and is applied once.
-            log.warning("cannot renew %d leases at %s: %s", len(entries), home, error)
+            log.warning("cannot renew %s on %s: %s", plural(len(entries), "lease"), home, error)
             return
         with self._lock:
             for claim, is_renewed in zip(claims, renewed, strict=True):

@@ -45,10 +45,10 @@ class OpenJobs:
                 log.warning("%s", error)
                 continue
             if self._no_answer:
-                log.info("%s answers again", replica.name)
+                log.info("%s is responding again", replica.name)
             self._no_answer = False
             return jobs
         if not self._no_answer:
-            log.warning("no replica answers; waiting until one does")
+            log.warning("no replica is responding, waiting for one to come back")
         self._no_answer = True
         return []

@@ -182,7 +182,7 @@ class Stepper:
             if self._stopping():
                 break
             if claim.deliveries != 1:
-                reason = "taken over" if claim.deliveries else "a speculative copy"
+                reason = "taken over" if claim.deliveries else "counting a speculative copy"
                 log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
             started = time.thread_time()
             try:
@@ -220,7 +220,7 @@ class Stepper:
         """Yield the pieces of a split. Raises SplitAbandoned once the lease is lost."""
         for piece in self._crash.with_crash_point(pieces):
             if self._leases.lost(job, claim):
-                raise SplitAbandoned("the lease is lost")
+                raise SplitAbandoned("lost the lease")
             yield piece
 
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
@@ -240,10 +240,10 @@ class Stepper:
                 others=others if failure.host_specific else (),
             )
         except Unavailable as error:
-            log.warning("%s; the failure of %s is not recorded", error, claim.split.describe())
+            log.warning("%s: cannot record the failure: %s", claim.split.describe(), error)
             return
-        outcome = "given up" if dead else "tried again, unless another has counted it"
-        log.error("%s: %s; %s", spec.name, failure.error["error"], outcome)
+        outcome = "giving up" if dead else "will retry if still needed"
+        log.error("%s: split failed, %s: %s", spec.name, outcome, failure.error["error"])
 
     # Commit and release.
 

@@ -106,7 +106,7 @@ class Task:
             except TaskFailed as error:
                 if not attempts_left:
                     raise
-                log.warning("%s, tried again", error)
+                log.warning("task failed, retrying: %s", error)
 
     def _run_once(self, job: MapReduceJob, task: str | int) -> Generator[bytes, None, None]:
         """Run the task once. Raises TaskFailed."""
@@ -125,7 +125,8 @@ class Task:
                 while not receiver.poll(LOOK_SECONDS):
                     if time.monotonic() > deadline:
                         raise TaskFailed(
-                            f"{app}: not done after {self._tasks.seconds:g} s (--task-timeout)"
+                            f"{app}: The task timed out after {self._tasks.seconds:g} s. "
+                            "Increase --task-timeout if it needs more time."
                         )
                     yield b""
                 try:
@@ -150,6 +151,6 @@ class Task:
 
 def _exit_reason(code: int | None) -> str:
     if code is not None and code < 0:
-        hint = "; was there no memory left?" if -code == signal.SIGKILL else ""
-        return f"its process died of {Signals(-code).name}{hint}"
-    return f"its process ended by itself, with exit code {code}"
+        hint = " It may have run out of memory." if -code == signal.SIGKILL else ""
+        return f"The task process was killed by {Signals(-code).name}.{hint}"
+    return f"The task process exited unexpectedly with exit code {code}."

@@ -38,11 +38,12 @@ def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
     found: list[str] = []
     for text in typed:
         if not text or "\n" in text:
-            raise ValueError(f"{text!r}: a glob is neither empty nor of several lines")
+            raise ValueError(f"{text!r} is not a valid glob. It must be a single, non-empty line.")
         is_name = os.path.exists(os.path.join(*_start(text.removeprefix(FILE), folder)))
         if not is_name and (sequence := SEQUENCE.search(text)):
             raise ValueError(
-                f"{without_secret(text)!r}: instead of {sequence[0]} write [0-9], or {{a,b}}"
+                f"{without_secret(text)!r} contains the range {sequence[0]}, which is not "
+                "supported. Use a pattern such as [0-9] or {a,b} instead."
             )
         found += (pattern(one, folder) for one in ([text] if is_name else _alternatives(text)))
     return list(dict.fromkeys(found))

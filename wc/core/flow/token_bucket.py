@@ -22,8 +22,8 @@ class TokenBucket:
     def __init__(self, rate: float, burst: float, clock: Callable[[], float]) -> None:
         if rate <= 0 or burst < 1:
             raise ValueError(
-                f"a rate of {rate:g} bytes per second with a burst of {burst:g} bytes: "
-                "allowed are a rate above 0 and a burst of at least 1"
+                "The rate must be positive and the burst at least 1, got a rate of "
+                f"{rate:g} bytes per second and a burst of {burst:g} bytes."
             )
         self._rate = rate
         self._burst = burst

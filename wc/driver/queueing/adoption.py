@@ -69,7 +69,7 @@ class Adoption:
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
         adopted = set(filter(self._is_allowed, adopted))
         for origin in self.outboxes.keys() - adopted:
-            log.info("%s: %s is back, its splits are its own again", self._spec.name, origin)
+            log.info("%s: %s is reachable again, handing its splits back", self._spec.name, origin)
             self.outboxes.pop(origin).close()
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
 
@@ -99,10 +99,14 @@ class Adoption:
             self.outboxes[origin] = self._outbox(origin, manifest)
             self.outboxes[origin].share()
             repairs.note_adopted(self._folder.path, origin)
-            log.warning("%s: %s is away, its splits are adopted", self._spec.name, origin)
+            log.warning("%s: %s is unreachable, adopting its splits", self._spec.name, origin)
         elif outbox is None:
             if origin not in self._without_manifest:
-                log.warning("%s: %s is away, its manifest is not here", self._spec.name, origin)
+                log.warning(
+                    "%s: cannot adopt %s's splits without a copy of its manifest",
+                    self._spec.name,
+                    origin,
+                )
             self._without_manifest.add(origin)
             return False
         return True

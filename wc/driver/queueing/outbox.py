@@ -16,6 +16,7 @@ from wc.backends.api import Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
+from wc.core.messages import plural
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
@@ -56,8 +57,8 @@ class Outbox:
         """Return why splits cannot be retracted yet; "" if nothing blocks them."""
         lost = max(self._refused.values(), default=0)
         return (
-            f"{lost} splits of {self.origin} cannot be retracted yet: their counts are in a base, "
-            "and neither a replica nor this host's archive has them by themselves"
+            f"{plural(lost, 'compacted split')} from {self.origin} cannot be retracted yet because "
+            "the original counts are not on any replica or in this host's archive"
             if lost
             else ""
         )
@@ -100,7 +101,9 @@ class Outbox:
         seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
         splits, _ = next(_calls((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
         if added := self._queue.requeue(self.origin, splits):
-            log.warning("%s: %d lost splits of %s were put back", self._job, added, self.origin)
+            log.warning(
+                "%s: requeued %s from %s", self._job, plural(added, "lost split"), self.origin
+            )
 
     def restore(self) -> None:
         """Make every queued split claimable that is not leased, whatever another client has done to
@@ -177,11 +180,10 @@ class Outbox:
             refused = replica.job(self._job).retract(self.origin, marks).count(-1)
             if refused and refused != self._refused.get(replica.name):
                 log.warning(
-                    "%s: %d splits of %s cannot be retracted on %s yet: their counts are inside "
-                    "its base, and neither a replica nor this host's archive has them; "
-                    "another host's archive may",
+                    "%s: %s from %s cannot be retracted on %s yet because the original counts are "
+                    "not on any replica or in this host's archive (another host may have them)",
                     self._job,
-                    refused,
+                    plural(refused, "compacted split"),
                     self.origin,
                     replica.name,
                 )

@@ -129,7 +129,7 @@ class StreamOutbox(Outbox):
         sending = ", ".join(name for name in self._origins if not _has_stopped(name, statuses))
         if sending:
             self.injector.blocked_reason = (
-                f"the stream ends once it sees that {sending} stopped too"
+                f"waiting for {sending} to stop sending before the stream can finish"
             )
             return None
         sent = [status.origins[self.origin].high for status in statuses.values()]

@@ -85,7 +85,9 @@ class Manifest:
         """
         names = set(retract)
         if unknown := names - {file.path for file in self.live}:
-            raise ValueError(f"not among the files counted: {', '.join(sorted(unknown)[:5])}")
+            raise ValueError(
+                f"These files are not part of the job: {', '.join(sorted(unknown)[:5])}."
+            )
         entries: list[Entry] = []
         recounted: list[Entry] = []
         for entry in self.entries:
@@ -118,7 +120,7 @@ class Manifest:
     def split(self, seq: int) -> Split:
         """Return the split with sequence number ``seq``, 1..total."""
         if not 1 <= seq <= self.total:
-            raise IndexError(f"split {seq} of {self.total}")
+            raise IndexError(f"The split number must be between 1 and {self.total}, got {seq}.")
         return self._split(bisect_right(self._first, seq) - 1, seq)
 
     def splits(self, first: int, last: int) -> Iterator[tuple[int, Split]]:

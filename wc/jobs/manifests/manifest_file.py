@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from wc.core.files import atomic_file
+from wc.core.messages import plural, sentence
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, is_retracted
 from wc.jobs.manifests.schedule import Schedule
@@ -85,19 +86,24 @@ def _parse(text: bytes, where: str) -> Manifest:
         head, seal = rows[0], rows.pop()
         if head["version"] not in VERSIONS:
             raise ManifestError(
-                f"{where}: version {head['version']}, this reads "
-                f"{VERSIONS[0]} to {VERSIONS[-1]}; "
-                "run `fab provision` from the version that wrote it"
+                f"{where} uses format version {head['version']}, but this host only supports "
+                f"versions {VERSIONS[0]} to {VERSIONS[-1]}. "
+                "Run `fab provision` with the faultline version that wrote it."
             )
         if "stream" in head:
             manifest = _stream(head, rows[1:], seal["sealed"])
         else:
             manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head.get("revision", 0))
         if seal != {"sealed": manifest.total}:
-            raise ValueError(f"sealed as {seal}, but its lines make {manifest.total} splits")
+            raise ValueError(f"It lists {plural(manifest.total, 'split')}, but its seal is {seal}.")
     except (ValueError, KeyError, TypeError, IndexError) as error:
-        raise ManifestError(f"{where}: damaged ({error}); start the job anew") from None
+        raise _corrupt(where, error) from None
     return manifest
+
+
+def _corrupt(where: str, error: Exception) -> ManifestError:
+    reason = sentence(error) or "The file is empty."
+    return ManifestError(f"{where} is corrupt: {reason} Start the job again from scratch.")
 
 
 def pack(manifest: Manifest) -> bytes:
@@ -110,8 +116,8 @@ def unpack(packed: bytes) -> Manifest:
     try:
         text = zlib.decompress(packed)
     except zlib.error as error:
-        raise ManifestError(f"a manifest's copy is damaged: {error}") from None
-    return _parse(text, "a manifest's copy")
+        raise ManifestError(f"The manifest copy is corrupt: {error}") from None
+    return _parse(text, "The manifest copy")
 
 
 def write(path: Path, manifest: Manifest) -> None:
@@ -120,8 +126,9 @@ def write(path: Path, manifest: Manifest) -> None:
     text = _text(manifest)
     if len(text) > LARGEST_VALUE and len(pack(manifest)) > LARGEST_VALUE:
         raise ManifestError(
-            f"{manifest.files:,} files on one host: Redis stores a list of at most "
-            f"{LARGEST_VALUE:,} bytes; count them in several jobs, or put many into one file"
+            f"The list of {manifest.files:,} files for this host exceeds the Redis limit of "
+            f"{LARGEST_VALUE:,} bytes. Divide the files among several jobs, or combine them into "
+            "larger files."
         )
     atomic_file.write(path, text)
 
@@ -137,4 +144,4 @@ def revision(path: Path) -> int:
         try:
             return int(json.loads(next(lines)).get("revision", 0))
         except (ValueError, AttributeError, StopIteration) as error:
-            raise ManifestError(f"{path}: damaged ({error}); start the job anew") from None
+            raise _corrupt(str(path), error) from None

@@ -148,7 +148,7 @@ class StreamManifest(Manifest):
 
     def split(self, seq: int) -> Split:
         if not 1 <= seq <= self.total:
-            raise IndexError(f"split {seq} of {self.total}")
+            raise IndexError(f"The split number must be between 1 and {self.total}, got {seq}.")
         first, *others = self._inputs_of(seq)
         if not others:
             return first
