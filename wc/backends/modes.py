@@ -51,4 +51,4 @@ def own_server(config: Config, user: str) -> Replica:
     for address in config.servers or config.replicas:
         if address.name == config.host:
             return server(address, user, config.password(user))
-    raise ConfigError(f"host {config.host} has no Redis")
+    raise ConfigError(f"Host {config.host} does not run a Redis server.")

@@ -128,7 +128,7 @@ def _bad_encoding(offset: int, ill_formed: bytes) -> BadEncoding:
         ill_formed.decode()
     except UnicodeDecodeError as error:
         return BadEncoding(offset, error.reason)
-    raise AssertionError(f"UTF-8 was refused: {ill_formed!r}")
+    raise AssertionError(f"The C kernel rejected valid UTF-8: {ill_formed!r}")
 
 
 class Tally:

@@ -60,7 +60,7 @@ def pack(counts: Mapping[str, int]) -> bytes:
         encoded = [word.encode() for word in counts]
     except UnicodeEncodeError as error:
         near = error.object[max(0, error.start - 20) : error.end + 20]
-        raise DeltaError(f"a word has no UTF-8 encoding: {error.reason} in {near!r}") from None
+        raise DeltaError(f"Cannot encode a word as UTF-8 near {near!r}: {error.reason}") from None
     return pack_encoded(encoded, list(counts.values()))
 
 
@@ -69,14 +69,14 @@ def pack_encoded(words: list[bytes], counts: list[int]) -> bytes:
     total = sum(counts)
     if (minimum := min(counts, default=1)) < 1:
         word = words[counts.index(minimum)].decode()
-        raise DeltaError(f"count of {word[:80]!r} is {minimum}, at least 1 expected")
+        raise DeltaError(f"The count for {word[:80]!r} must be at least 1, got {minimum}.")
     if total > _MAX_64:
-        raise DeltaError(f"{total} tokens do not fit in 64 bits")
+        raise DeltaError(f"The total count, {total}, does not fit in 64 bits.")
     order = _order(words)
     ordered = [words[index] for index in order]
     lengths = list(map(len, ordered))
     if (longest := max(lengths, default=0)) > _MAX_WORD_BYTES:
-        raise DeltaError(f"a word of {longest} bytes: at most {_MAX_WORD_BYTES} fit")
+        raise DeltaError(f"A word is {longest} bytes long, but the limit is {_MAX_WORD_BYTES}.")
     count_width = _width(max(counts, default=0))
     length_width = _width(longest)
     body = b"".join(
@@ -107,8 +107,8 @@ def unpack_encoded(delta: bytes) -> tuple[list[bytes], list[int]]:
     ends = list(accumulate(lengths, initial=words_start))
     if ends[-1] != len(delta):
         raise DeltaError(
-            f"the words should take {ends[-1] - words_start} bytes from byte {words_start}, "
-            f"but {len(delta) - words_start} are there"
+            f"Expected {ends[-1] - words_start} bytes of word data starting at byte {words_start}, "
+            f"but found {len(delta) - words_start}."
         )
     words = [delta[start:end] for start, end in pairwise(ends)]
     _require_utf8(words, words_start)
@@ -123,24 +123,24 @@ def header(delta: bytes, size: int | None = None) -> Header:
     """
     size = len(delta) if size is None else size
     if len(delta) < HEADER_BYTES:
-        raise DeltaError(f"{len(delta)} bytes: a delta has at least {HEADER_BYTES}")
+        raise DeltaError(f"A delta must be at least {HEADER_BYTES} bytes long, got {len(delta)}.")
     if delta[:3] != MAGIC:
-        raise DeltaError(f"starts with {delta[:3]!r} and not {MAGIC!r}: not a delta")
+        raise DeltaError(f"This is not a delta. It starts with {delta[:3]!r} instead of {MAGIC!r}.")
     if delta[3] != VERSION:
         raise DeltaError(
-            f"version {delta[3]} at byte 3: only {VERSION} is known here "
-            "(another version of faultline counted this: start the job anew)"
+            f"These counts use format version {delta[3]}, but this release of faultline only "
+            f"supports version {VERSION}. Run the job again from scratch."
         )
     words, total, count_width, length_width, zeros = _FIELDS.unpack_from(delta, BODY_START)
     if count_width not in _WIDTHS:
-        raise DeltaError(f"count width {count_width} at byte 36: one of 1, 2, 4, 8 expected")
+        raise DeltaError(f"The count width at byte 36 must be 1, 2, 4 or 8, got {count_width}.")
     if length_width not in _WIDTHS[:3]:
-        raise DeltaError(f"length width {length_width} at byte 37: one of 1, 2, 4 expected")
+        raise DeltaError(f"The length width at byte 37 must be 1, 2 or 4, got {length_width}.")
     if zeros != b"\0\0":
-        raise DeltaError(f"bytes 38 and 39 are {zeros!r}: zeros expected")
+        raise DeltaError(f"Header bytes 38 and 39 must be zero, got {zeros!r}.")
     needed = HEADER_BYTES + words * (count_width + length_width)
     if needed > size:
-        raise DeltaError(f"truncated: {words} words need over {needed} bytes, have {size}")
+        raise DeltaError(f"The delta is truncated. Expected at least {needed} bytes, got {size}.")
     return Header(words, total, count_width, length_width)
 
 
@@ -148,7 +148,9 @@ def verified(delta: bytes) -> Header:
     """Read the header of a delta and verify the checksum. Raises DeltaError."""
     head = header(delta)
     if _digest(memoryview(delta)[BODY_START:]) != checksum(delta):
-        raise DeltaError("checksum mismatch: the delta was damaged, fetch or count it again")
+        raise DeltaError(
+            "The counts are corrupt (checksum mismatch) and must be fetched again or recomputed."
+        )
     return head
 
 
@@ -166,7 +168,7 @@ def is_damaged(delta: bytes) -> bool:
 def checksum(delta: bytes) -> bytes:
     """Return the delta's stated checksum, 16 bytes, without verifying it. Raises DeltaError."""
     if len(delta) < HEADER_BYTES:
-        raise DeltaError(f"{len(delta)} bytes: a delta has at least {HEADER_BYTES}")
+        raise DeltaError(f"A delta must be at least {HEADER_BYTES} bytes long, got {len(delta)}.")
     return bytes(delta[DIGEST_START:BODY_START])
 
 
@@ -226,7 +228,7 @@ def _require_order(words: list[bytes]) -> None:
     for index in range(1, len(order)):
         if order[index - 1] >= order[index]:
             word = words[index].decode()
-            raise DeltaError(f"word {index} ({word[:80]!r}) is not behind the word before it")
+            raise DeltaError(f"Word {index} ({word[:80]!r}) is duplicated or out of order.")
 
 
 def _width(largest: int) -> int:
@@ -254,16 +256,18 @@ def _numbers(column: bytes, width: int) -> list[int]:
 
 def _require_canonical(head: Header, values: list[int], lengths: list[int]) -> None:
     if 0 in values:
-        raise DeltaError(f"count {values.index(0)} is 0: at least 1 expected")
+        raise DeltaError(f"The count for word {values.index(0)} must be at least 1, got 0.")
     if sum(values) != head.total:
-        raise DeltaError(f"the counts add up to {sum(values)}, the header says {head.total}")
+        raise DeltaError(f"The counts add up to {sum(values)}, but the header says {head.total}.")
     for name, used, numbers in (
         ("count", head.count_width, values),
         ("length", head.length_width, lengths),
     ):
         minimal = _width(max(numbers, default=0))
         if used != minimal:
-            raise DeltaError(f"{name} width {used} where {minimal} is enough: not canonical")
+            raise DeltaError(
+                f"The delta is not canonical. Its {name} width should be {minimal}, got {used}."
+            )
 
 
 def _require_utf8(words: list[bytes], start: int) -> None:
@@ -272,6 +276,6 @@ def _require_utf8(words: list[bytes], start: int) -> None:
     except UnicodeDecodeError as error:
         near = error.object[max(0, error.start - 40) : error.end + 40]
         raise DeltaError(
-            f"a word of the {len(words)} from byte {start} on is not UTF-8: "
-            f"{error.reason} near {near!r}"
+            f"The word data starting at byte {start} is not valid UTF-8 near {near!r}: "
+            f"{error.reason}"
         ) from None

@@ -108,4 +108,4 @@ class _Words:
                 low, before = middle + 1, candidate[0]
             else:
                 high, behind = middle, candidate[0]
-        raise AssertionError("unreachable: each step narrows the range")
+        raise AssertionError("This line is unreachable because each step narrows the range.")

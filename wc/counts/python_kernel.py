@@ -85,8 +85,8 @@ class Tally:
         for word, number in zip(words, counts, strict=True):
             if totals.get(word, 0) < number:
                 raise ValueError(
-                    f"cannot take {number} of {word.decode()[:80]!r} away: "
-                    f"only {totals.get(word, 0)} counted"
+                    f"Cannot subtract {number} from the count for {word.decode()[:80]!r}, "
+                    f"which is only {totals.get(word, 0)}."
                 )
         for word, number in zip(words, counts, strict=True):
             if totals[word] == number:
@@ -100,7 +100,7 @@ class Tally:
 
     def _ranking(self, k: int) -> list[tuple[int, bytes]]:
         if k < 0:
-            raise ValueError(f"top {k}: 0 (for all words) or more expected")
+            raise ValueError(f"The number of top words cannot be negative, got {k}.")
         pairs = ((number, word) for word, number in self._counts.items())
         return heapq.nlargest(k, pairs) if k else sorted(pairs, reverse=True)
 

@@ -43,7 +43,7 @@ class PNCounter:
         """Return the union of both states (their least upper bound). Raises Conflict."""
         for dot in self.positive.keys() & other.positive.keys():
             if self.positive[dot] != other.positive[dot]:
-                raise Conflict(f"{dot.origin}/{dot.seq} has two contents")
+                raise Conflict(f"The two states have different counts for {dot.origin}/{dot.seq}.")
         return PNCounter({**self.positive, **other.positive}, self.negative | other.negative)
 
     def __le__(self, other: PNCounter) -> bool:

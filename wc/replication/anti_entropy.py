@@ -28,6 +28,7 @@ from wc.core import config as configuration
 from wc.core import host_program, logs, repairs
 from wc.core.config import Config, ConfigError
 from wc.core.flow.token_bucket import TokenBucket
+from wc.core.messages import plural
 from wc.jobs import losses
 from wc.jobs.folder import JobFolder
 from wc.jobs.spec import JobSpec
@@ -52,9 +53,9 @@ class AntiEntropy:
 
     def __init__(self, config: Config) -> None:
         if config.repair_interval_seconds <= 0:
-            raise ConfigError("repair_interval_seconds is 0: the background repair is turned off")
+            raise ConfigError("Background repair is disabled because repair_interval_seconds is 0.")
         if config.host not in [address.name for address in config.replicas]:
-            raise ConfigError(f"host {config.host} has no replica to bring up to date")
+            raise ConfigError(f"Host {config.host} has no replica to repair.")
         rate = config.repair_bytes_per_second
         self.config = config
         self.replicas = ReplicaSet(config, "driver")
@@ -96,7 +97,7 @@ class AntiEntropy:
         started = time.monotonic()
         reports: list[Report] = []
         specs: list[JobSpec] = []
-        with self._attempt("the jobs"):
+        with self._attempt("listing jobs"):
             specs = self._jobs()
         for batch in batches(specs, BATCH_JOBS):
             different = self._different(batch)
@@ -108,7 +109,7 @@ class AntiEntropy:
                         reports.append(self._repair(spec, origins))
         counts = self._stats.add(reports, time.monotonic() - started)
         if self._own.available():
-            with self._attempt("writing the statistics"):
+            with self._attempt("writing statistics"):
                 self._stats.write(self._own.registry)
         return counts
 
@@ -122,7 +123,7 @@ class AntiEntropy:
             if name in answers:
                 self._succeeded(f"replica {name}")
             else:
-                reason = self.replicas.by_name[name].failure_reason() or "does not answer"
+                reason = self.replicas.by_name[name].failure_reason() or "not responding"
                 self._failed(f"replica {name}", reason)
         if self._own.name not in answers:
             return []
@@ -172,14 +173,14 @@ class AntiEntropy:
     def _settle_disputes(self, job: str, report: Report) -> None:
         """Log disputed dots. If some belong to this host's origin, reopen an ended job, so that the
         driver has their splits counted again."""
-        task, disputed = f"{job}: counts", report.disputed
-        bases = [f"splits inside the base of {origin}" for origin in report.disputed_bases]
+        task, disputed = f"checking {job}", report.disputed
+        bases = [f"the compacted splits from {origin}" for origin in report.disputed_bases]
         if not disputed and not bases:
             self._succeeded(task)
             return
-        advice = "; fab read-repair says what to do" if bases else ""
+        advice = " (run `fab read-repair` for instructions)" if bases else ""
         named = ", ".join([*disputed, *bases])
-        self._failed(task, f"replicas have different counts of {named}{advice}")
+        self._failed(task, f"replicas disagree on the counts for {named}{advice}")
         folder = JobFolder(self.config.jobs / job)
         is_responsible = any(dot.rpartition("/")[0] == self.config.host for dot in disputed)
         if is_responsible and folder.path.exists() and folder.outcome() is not None:
@@ -189,11 +190,12 @@ class AntiEntropy:
         """Log one line when a job begins to lack dots, and one when it is up to date again."""
         if report.missing and job not in self._copied:
             self._copied[job] = 0
-            log.info("%s: %d dots are missing here", job, report.missing)
+            log.info("%s: this replica is missing %s", job, plural(report.missing, "split"))
         if job in self._copied:
             self._copied[job] += report.copied
             if not report.missing:
-                log.info("%s: up to date; copied %d dots", job, self._copied.pop(job))
+                copied = plural(self._copied.pop(job), "split")
+                log.info("%s: up to date after copying %s", job, copied)
 
     @contextmanager
     def _attempt(self, task: str) -> Iterator[None]:
@@ -214,11 +216,11 @@ class AntiEntropy:
     def _succeeded(self, task: str) -> None:
         if task in self._failing:
             self._failing.remove(task)
-            log.info("%s: well again", task)
+            log.info("%s: recovered", task)
 
 
 def main(argv: list[str] | None = None) -> int:
-    parser = host_program.parser("wc.replication.anti_entropy", __doc__, "0 asked to stop")
+    parser = host_program.parser("wc.replication.anti_entropy", __doc__, "0 clean shutdown")
     options = parser.parse_args(argv)
     logs.start()
     try:

@@ -60,7 +60,7 @@ def take(server: Replica, config: Config) -> Checkpoint:
             seconds, size = _file(config, saved)
             checkpoint = Checkpoint(saved.at, _milliseconds(seconds), fork, size)
         else:
-            reason = _warning(log, log_size) or "Redis does not say why here; its log does"
+            reason = _warning(log, log_size) or "See the Redis log for details."
             checkpoint = Checkpoint(saved.at, _milliseconds(saved.seconds), fork, 0, reason)
     with suppress(OSError), _locked(config.jobs):  # with a full disk, only the record is lost
         record = _latest([*_read(config.jobs), checkpoint], KEPT)

@@ -22,6 +22,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
 from wc.core.flow.delta_batches import BATCH_BYTES, batches
 from wc.core.flow.token_bucket import TokenBucket
+from wc.core.messages import plural
 from wc.crdt.dot_sets import DotSets
 from wc.replication.bases.damaged_counts import sound_base, sound_deltas
 from wc.replication.bases.delta_archive import Archive
@@ -124,8 +125,9 @@ class Repair:
         lost = self._replicas.ask_all(lambda r: r.job(self._job).recheck(origin), replicas)
         for name, count in lost.items():
             if count:
+                splits = plural(count, "split")
                 log.warning(
-                    "%s: %s lost the counts of %d dots of %s", self._job, name, count, origin
+                    "%s: %s lost the counts for %s from %s", self._job, name, splits, origin
                 )
         return sum(lost.values())
 

@@ -120,7 +120,7 @@ def find_plain_header(text: str) -> Header | None:
         return None
     names = plain.fields(line[1])
     if COLUMN not in names:
-        raise BadRecord(f"no column {COLUMN!r} among {names!r:.200}")
+        raise BadRecord(f"There is no column named {COLUMN!r}. The columns are {names!r:.200}.")
     return Header(plain, names, names.index(COLUMN), line.end())
 
 
@@ -146,22 +146,25 @@ def _reason(text: str, start: int, similar: list[str]) -> str:
     line = lines[number]
     if similar:
         names = " and ".join(map(repr, similar))
-        return f"line {number} names the columns {names}: name only one of them {COLUMN!r}"
+        return (
+            f"Line {number} has several columns that could contain the tweets: {names}. "
+            f"Rename the correct one to {COLUMN!r}."
+        )
     if (first := line.lstrip()[:1]) in ("{", "["):
         values = f"{'.[] | ' if first == '[' else ''}[.{COLUMN}]"
         return (
-            f"line {number} is JSON, where the columns' names belong: save the file as CSV, for "
-            f"example by (echo {COLUMN}; jq -r '{values} | @csv' FILE) > FILE.csv"
+            f"Line {number} looks like JSON rather than a CSV header. Convert the file to CSV, for "
+            f"example with `(echo {COLUMN}; jq -r '{values} | @csv' FILE) > FILE.csv`."
         )
     for below in range(number + 1, min(number + _SEARCHED, len(lines))):
         if COLUMN in names_in(lines[below].lower()):
             return (
-                f"line {number} has no column {COLUMN!r}, but line {below} has: if that is the "
-                "header, delete all lines above it"
+                f"Line {number} has no column named {COLUMN!r}, but line {below} does. If that is "
+                "the header, delete the lines above it."
             )
     return (
-        f"no column {COLUMN!r} on line {number} ({line!r:.200}): give that name to the column with "
-        "the tweets"
+        f"Line {number} ({line!r:.200}) has no column named {COLUMN!r}. Rename the column that "
+        f"contains the tweets to {COLUMN!r}."
     )
 
 

@@ -258,7 +258,7 @@ def tokenizer(name: str) -> Tokenizer:
     """Return the tokenizer of that name. Raises ValueError, which lists the known ones."""
     if name not in TOKENIZERS:
         offered = [known for known in TOKENIZERS if not known[-1].isdigit()]
-        raise ValueError(f"tokenizer {name!r}: one of {', '.join(offered)} expected")
+        raise ValueError(f"Unknown tokenizer {name!r}. Choose from {', '.join(offered)}.")
     return TOKENIZERS[name]
 
 

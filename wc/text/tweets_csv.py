@@ -66,10 +66,10 @@ class Tweets:
         self._rest.append(self._header.layout.newline if self._header else "\n")
         words += self._read()
         if "".join(self._rest).strip(" \t\r\n"):
-            raise BadRecord(f"{self._place()}: the file ends within quotes")
+            raise BadRecord(f"{self._place()} is missing a closing quote.")
         if self._header is None:
             raise BadRecord(
-                f"no header: a file of tweets begins with its columns' names ({COLUMN})"
+                f"The file has no header. Add a header row with a column named {COLUMN!r}."
             )
         return words
 
@@ -94,21 +94,23 @@ class Tweets:
         self._record += len(records)
         if record := layout.record.match(rest):
             fields, width = len(layout.fields(record[1])), len(self._header.names)
-            raise BadRecord(f"{self._place()}: {fields} fields where the header has {width}")
+            raise BadRecord(f"{self._place()} has {fields} fields, but the header has {width}.")
         self._require_end_soon()
         values = [within.replace('""', '"') + behind for within, behind, _ in records]
         texts = ["nan" if value in MISSING else value for value in values]
         for number, value in enumerate(texts, self._record - len(texts) + 1):
             if len(value) > LONGEST_WORD // 4 and any(map(is_too_long, value.split(" "))):
-                raise BadRecord(f"record {number}: a word of more than {LONGEST_WORD >> 20} MiB")
+                raise BadRecord(
+                    f"Record {number} contains a word longer than {LONGEST_WORD >> 20} MiB."
+                )
         return " ".join(texts).split(" ") if texts else []
 
     def _require_end_soon(self) -> None:
         """Raise BadRecord if the incomplete record is already too long."""
         if self._size > LONGEST_RECORD:
             raise BadRecord(
-                f"{self._place()}: longer than {LONGEST_RECORD >> 20} million characters; "
-                "is a quote never closed?"
+                f"{self._place()} is longer than {LONGEST_RECORD >> 20} million characters. "
+                "Check for a missing closing quote."
             )
 
     def _keep(self, rest: str) -> None:
@@ -126,4 +128,4 @@ class Tweets:
             layout = self._header.layout
             blank = layout.blank.match("".join(self._rest))
             line += blank[0].count(layout.newline) if blank else 0
-        return f"record {self._record + 1}, which begins on line {line}"
+        return f"Record {self._record + 1} (starting on line {line})"

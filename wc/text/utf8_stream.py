@@ -16,7 +16,7 @@ class BadEncoding(ValueError):
     """The stream is not UTF-8 at byte `offset`, counted from 0; `reason` is Python's."""
 
     def __init__(self, offset: int, reason: str) -> None:
-        super().__init__(f"not UTF-8 at byte {offset} of the stream: {reason}")
+        super().__init__(f"The input is not valid UTF-8 at byte {offset}: {reason}")
         self.offset = offset
         self.reason = reason
 
@@ -27,7 +27,7 @@ def decode_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[s
     Raises BadEncoding, or ValueError for unknown `errors`.
     """
     if errors not in ERRORS:
-        raise ValueError(f"errors {errors!r}: one of {', '.join(ERRORS)} expected")
+        raise ValueError(f"Unknown error handler {errors!r}. Use {' or '.join(ERRORS)}.")
     decoder = codecs.getincrementaldecoder("utf-8")(errors)
     read = 0  # bytes given to the decoder
     pending = 0  # the last of them, which belong to an incomplete character

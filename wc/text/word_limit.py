@@ -16,4 +16,4 @@ class WordTooLong(ValueError):
     """A word has more than LONGEST_WORD bytes; usually the input is no text."""
 
     def __init__(self) -> None:
-        super().__init__(f"a word of more than {LONGEST_WORD >> 20} MiB")
+        super().__init__(f"The input contains a word longer than {LONGEST_WORD >> 20} MiB.")

@@ -19,6 +19,7 @@ from wc.backends.redis.replica import Replica
 from wc.core import bitmap
 from wc.core.files import atomic_file
 from wc.core.flow.delta_batches import batches
+from wc.core.messages import plural
 from wc.crdt.dot_sets import DotSets
 from wc.jobs.spec import JobSpec
 from wc.transfer.records import (
@@ -50,24 +51,25 @@ def export(replica: Replica, job: str, out: Path) -> dict[str, Any]:
     without = [spec.name for spec in matching if not spec.has_deltas]
     if job and without:
         raise StateError(
-            f"job {job} was started with --commit {matching[0].commit}: its counts are in the "
-            "sorted set alone, and cannot be merged; nothing is written"
+            f"Cannot export job {job} because it was started with --commit {matching[0].commit}. "
+            "That mode only stores totals, which cannot be merged. Nothing was written."
         )
     for spec in specs:
         if lost := replica.job(spec.name).status(spec.origins).lost:
             raise StateError(
-                f"replica {replica.name} has lost the counts of {lost} splits of job {spec.name}; "
-                f"nothing is written: run fab read-repair --job {spec.name} first"
+                f"Replica {replica.name} has lost the counts for {plural(lost, 'split')} in job "
+                f"{spec.name}, so nothing was exported. "
+                f"Run `fab read-repair --job {spec.name}` and try again."
             )
     try:
         if out.is_symlink() or (out.exists() and not out.is_file()):
-            raise StateError(f"{out}: cannot be written: it is a link, or no regular file")
+            raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
         with atomic_file.replacing(out, mode=0o600) as file:
             dots = _write(Path(file.name), replica, specs)
             size = os.fstat(file.fileno()).st_size
     except (OSError, sqlite3.Error) as error:
         reason = error.strerror if isinstance(error, OSError) else error
-        raise StateError(f"{out}: cannot be written: {reason}") from None
+        raise StateError(f"Cannot write {out}: {reason}") from None
     jobs = [spec.name for spec in specs]
     return {
         "replica": replica.name,
@@ -83,9 +85,11 @@ def _specs(replica: Replica, job: str) -> list[JobSpec]:
     matching = [spec for spec in specs if job in ("", spec.name)]
     if not matching and (reason := replica.registry.unreadable().get(job)):
         raise StateError(reason)
+    if not specs:
+        raise StateError(f"Replica {replica.name} has no jobs to export.")
     if not matching:
-        latest = ", ".join(spec.name for spec in specs[-5:]) or "none"
-        raise StateError(f"no job {job!r} on replica {replica.name}; the latest are: {latest}")
+        latest = ", ".join(spec.name for spec in specs[-5:])
+        raise StateError(f"Replica {replica.name} has no job named {job!r}. Recent jobs: {latest}.")
     return matching
 
 
@@ -127,7 +131,10 @@ class _Origin:
             if self._store.dot_sets(origin).through == dots.through:
                 break
         else:
-            raise StateError(f"{self._replica.name}: {job}: the base of {origin} moves; try again")
+            raise StateError(
+                f"{self._replica.name}: Cannot export job {job} because the counts from {origin} "
+                "are being compacted. Try again."
+            )
         if any(dots.retracted):
             write(self._writer, RetractedDots(job, origin, dots.retracted))
         for dot, error in self._store.dead().items():

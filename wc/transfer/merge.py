@@ -53,15 +53,16 @@ def merge_file(
     unknown = [name for name in targets if name not in replicas.by_name]
     if unknown:
         allowed = ", ".join(sorted(replicas.by_name))
-        raise StateError(f"target {unknown[0]!r}: allowed are the replicas {allowed}")
+        raise StateError(f"Unknown target replica {unknown[0]!r}. Choose from {allowed}.")
     merges = {name: _Merge(replicas, replicas.by_name[name], jobs) for name in targets}
     seen: list[str] = []
     for record in _records(path, job, seen):
         for merge in merges.values():
             merge.take(record)
-    if not any(job in ("", name) for name in seen):
-        missing = f"no job {job!r} in the state file" if job else "no job in the state file"
-        raise StateError(f"{missing}; there are: {', '.join(seen) or 'none'}")
+    if not seen:
+        raise StateError("The state file contains no jobs.")
+    if job and job not in seen:
+        raise StateError(f"The state file has no job named {job!r}. It contains {', '.join(seen)}.")
     for name in seen:
         received = {target: merge.copied[name] for target, merge in merges.items()}
         repairs.note_copied(jobs / name, "import", received)
@@ -132,17 +133,19 @@ class _Merge:
         registered = self._target.registry.jobs()
         if any(other.name == spec.name and other != spec for other in registered):
             raise StateError(
-                f"job {spec.name} on replica {self._target.name} is not the one in the state file, "
-                "but another of the same name: not merged"
+                f"Cannot merge job {spec.name} because replica {self._target.name} already has a "
+                "different job with the same name."
             )
         if spec.name in self._target.registry.deleted():
             raise StateError(
-                f"job {spec.name} was deleted from this cluster (fab delete-job): not merged"
+                f"Cannot merge job {spec.name} because it was deleted from this cluster with "
+                "`fab delete-job`."
             )
         if foreign := set(spec.origins) - self._replicas.by_name.keys():
             raise StateError(
-                f"job {spec.name} has splits of {', '.join(sorted(foreign))}, not of this cluster, "
-                f"whose replicas are {', '.join(sorted(self._replicas.by_name))}: not merged"
+                f"Cannot merge job {spec.name} because it contains splits from outside this "
+                f"cluster ({', '.join(sorted(foreign))}). "
+                f"Known replicas: {', '.join(sorted(self._replicas.by_name))}."
             )
         self._target.registry.register([spec])
         store = self._target.job(spec.name)

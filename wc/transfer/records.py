@@ -164,10 +164,10 @@ def _checked(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> tuple
     try:
         _check(table, row, origins)
     except SpecError as error:
-        raise StateError(f"state file, table {table}, {row[0]}: {error}") from None
+        raise StateError(f"Cannot read job {row[0]} from the state file: {error}") from None
     except (ValueError, ManifestError) as error:
         values = ", ".join(repr(value)[:60] for value in row if not isinstance(value, bytes))
-        raise damaged(f"table {table}, {values}: {error}") from None
+        raise damaged(f"Table {table} has an invalid row ({values}): {error}") from None
     return table, row
 
 
@@ -176,15 +176,15 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
     if table == "jobs":
         spec = JobSpec.from_json(origin)
         if spec.name != job:
-            raise StateError(f"it is the specification of job {spec.name}")
+            raise StateError(f"The specification belongs to another job, {spec.name}.")
         origins[job] = spec.origins
         return
     if origin not in origins.get(job, ()):
-        raise StateError("no job of the file has such an origin")
+        raise StateError("The row refers to an unknown job or host.")
     minimum = 0 if table == "seals" else 1
     for number in rest:
         if isinstance(number, int) and not minimum <= number <= MOST_DOTS:
-            raise StateError(f"{number}: a number from {minimum} to {MOST_DOTS} expected")
+            raise StateError(f"Expected a number between {minimum} and {MOST_DOTS}, got {number}.")
     match table:
         case "manifests":
             manifest_file.unpack(rest[0])
@@ -193,4 +193,4 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
         case "dead":
             json.loads(rest[-1])
     if table == "bases" and not re.fullmatch("[0-9a-f]{40}", rest[2]):
-        raise StateError(f"digest {rest[2]!r}: 40 hex digits expected")
+        raise StateError(f"The digest must be 40 hex digits, got {rest[2]!r}.")

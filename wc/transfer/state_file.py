@@ -71,7 +71,7 @@ def rows(path: Path, tables: Tables) -> Iterator[tuple[str, Row]]:
     """
     with path.open("rb") as file:
         if file.read(TAR_AT + len(TAR)).endswith(TAR):
-            raise StateError(_other_format("1 (a tar)"))
+            raise StateError(_other_format("1 (tar)"))
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(uri, uri=True)) as db:
@@ -80,11 +80,13 @@ def rows(path: Path, tables: Tables) -> Iterator[tuple[str, Row]]:
                 for row in _select(db, table):
                     yield table, row
     except sqlite3.Error as error:
-        raise damaged(str(error)) from None
+        raise damaged(f"SQLite cannot read it: {error}") from None
 
 
 def damaged(reason: str) -> StateError:
-    return StateError(f"state file damaged: {reason}; take another copy of it, or export it again")
+    return StateError(
+        f"The state file is corrupt. {reason.rstrip('.')}. Use another copy, or export it again."
+    )
 
 
 def _require_whole(db: sqlite3.Connection, tables: Tables) -> None:
@@ -95,22 +97,26 @@ def _require_whole(db: sqlite3.Connection, tables: Tables) -> None:
     try:
         (application,) = db.execute("PRAGMA application_id").fetchone()
     except sqlite3.DatabaseError as error:
-        raise StateError(f"not a state file: {error}") from None
+        raise StateError(f"This is not a state file: {error}") from None
     if application != APPLICATION:
-        raise StateError("not a state file: scripts/merge_counters --export did not write it")
+        raise StateError(
+            "This is not a state file. Create one with `scripts/merge_counters --export`."
+        )
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version != FORMAT:
         raise StateError(_other_format(version))
     for (finding,) in db.execute("PRAGMA integrity_check(1)"):
         if finding != "ok":
-            raise damaged(finding)
+            raise damaged(f"SQLite's integrity check failed: {finding}")
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
     if schema != _schema(tables):
-        raise damaged("its tables are not those of a state file")
+        raise damaged("Its tables do not match the expected schema.")
     totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
     for written, actual in zip_longest(_select(db, "sums"), totals):
         if written != actual:
-            raise damaged(f"table, rows and sum were {written}, and are {actual}")
+            raise damaged(
+                f"The table name, row count and checksum should be {written}, but are {actual}."
+            )
 
 
 def _schema(tables: Tables) -> list[str]:
@@ -124,8 +130,8 @@ def _select(db: sqlite3.Connection, table: str) -> Iterable[Row]:
 
 def _other_format(version: object) -> str:
     return (
-        f"state file of format {version}: this reads {FORMAT}; merge it with the version that "
-        "wrote it, or export it again with this one"
+        f"The state file uses format {version}, but this version of faultline only reads format "
+        f"{FORMAT}. Merge it using the version that wrote it, or export it again."
     )
 
 

@@ -61,7 +61,7 @@ local function rebase(keys, args)
   local old_through, old_digest = base_of(r, origin)
   local old_excluded = redis.call('GET', r.taken) or ''
   if redis.call('EXISTS', staged) == 0 then
-    return redis.error_reply('STAGED there is no ' .. staged)
+    return redis.error_reply('STAGED The staged base ' .. staged .. ' does not exist.')
   end
   if through < old_through or (through == old_through and excluded == old_excluded) then
     redis.call('UNLINK', staged)
@@ -77,8 +77,8 @@ local function rebase(keys, args)
     if not contains(excluded, seq) and redis.call('HEXISTS', r.negatives, seq) == 0 then
       local delta = deltas[seq] or (seq > old_through and redis.call('HGET', r.deltas, seq))
       if not delta then
-        return redis.error_reply('BEHIND the counts of the retracted dot ' .. origin .. '/' .. seq
-          .. ' are inside the new base and not known here')
+        return redis.error_reply('BEHIND The new base includes the retracted split ' .. origin .. '/' .. seq
+          .. ', but this replica does not have the counts to subtract.')
       end
       contained[seq] = delta
     end

@@ -8,8 +8,8 @@ local function seal(keys, args)
   if known == args[2] then
     local sealed = redis.call('HGET', keys[1], origin)
     if sealed ~= args[3] then
-      return redis.error_reply('SEALED ' .. origin .. ' is sealed at ' .. sealed
-        .. ' splits, not ' .. args[3])
+      return redis.error_reply('SEALED The manifest for ' .. origin .. ' is already sealed with a split count of '
+        .. sealed .. ', not ' .. args[3] .. '.')
     end
   elseif not known or tonumber(known) < tonumber(args[2]) then
     redis.call('HSET', keys[1], origin, args[3], origin .. '/revision', args[2],

@@ -82,7 +82,7 @@ local function with_types(callback)
       local found = redis.pcall('TYPE', key).ok -- nil if an earlier version's ACL denies it
       if found and found ~= wanted and found ~= 'none' then
         return redis.error_reply('WRONGTYPE ' .. key .. ' is a ' .. found .. ', not a ' .. wanted
-          .. ': delete this key, and faultline restores its content')
+          .. '. Delete this key and faultline will rebuild it.')
       end
     end
     return callback(keys, args)

@@ -85,9 +85,10 @@ local function takeover(keys, args)
           local last = redis.call('HGET', errors, dot)
           if not is_settled(applied, retracted, seq) then
             give_up(dead, manifest, origin, seq, last or cjson.encode({
-              error = describe(task) .. ': delivered ' .. deliveries .. ' times without a result: '
-                .. 'does counting it kill the worker?', origin = origin, seq = tonumber(seq),
-              task = task,
+              error = describe(task) .. ': The split was delivered '
+                .. (deliveries == 1 and 'once' or deliveries .. ' times')
+                .. ' without producing a result. It may be crashing the workers.',
+              origin = origin, seq = tonumber(seq), task = task,
             }))
           end
           settle(tasks, { entry })

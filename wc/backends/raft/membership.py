@@ -17,7 +17,7 @@ class Member:
     def __init__(self, config: Config) -> None:
         names = [server.name for server in config.servers]
         if config.host not in names:
-            raise ConfigError(f"host {config.host} has no node of the Raft cluster")
+            raise ConfigError(f"Host {config.host} does not run a Raft node.")
         self.name, self._first = config.host, names[0]
         password = config.password("admin")
         self.cluster = RaftReplica(config.replicas[0].name, config.servers, "admin", password)
@@ -59,13 +59,13 @@ class Member:
             return self._join()
         if silent := [name for name, state in states.items() if state is None]:
             return (
-                f"no answer from {', '.join(silent)}, which may belong to a cluster already: a new"
-                " cluster is formed only when all nodes answer"
+                f"cannot create a new cluster without a response from {', '.join(silent)}, which"
+                " may already belong to one"
             )
         if self.name != self._first:
-            return f"{self._first} has not formed the cluster yet"
+            return f"{self._first} has not created the cluster yet"
         self._own.execute_command("RAFT.CLUSTER", "INIT")
-        return f"{self.name} has formed the cluster and leads it in a moment"
+        return f"{self.name} has created the cluster and is about to become its leader"
 
     def _join(self) -> str:
         """Join the cluster. Remove the node's former membership first, if it has lost its disk."""
@@ -74,7 +74,7 @@ class Member:
         if (former := nodes.member_id(self.name, nodes.leader.info("raft"))) is not None:
             nodes.leader.execute_command("RAFT.NODE", "REMOVE", former)
         self._own.execute_command("RAFT.CLUSTER", "JOIN", nodes.leader_address)
-        return f"{self.name} joins"
+        return f"{self.name} is joining the cluster"
 
     def _state_of(self, name: str) -> str | None:
         try:

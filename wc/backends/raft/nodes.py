@@ -100,7 +100,7 @@ class Nodes:
                     raise
                 text = str(error) or type(error).__name__
             self.find_leader()
-        raise redis.ConnectionError(f"{ATTEMPTS} attempts, and no answer: {text}")
+        raise redis.ConnectionError(f"no response after {ATTEMPTS} attempts: {text}")
 
     def find_leader(self, seconds: float = LEADER_SECONDS) -> None:
         """Ask the nodes until one leads. Raises ConnectionError if none does after ``seconds``."""
@@ -154,9 +154,13 @@ class Nodes:
 
     def _why_no_leader(self) -> str:
         silent = [name for address, name in self._names.items() if not self._answers(address)]
-        number, verb = len(silent), "does" if len(silent) == 1 else "do"
-        names = f", {', '.join(silent)}" if silent else ""
-        return f"no leader: {number} of {len(self._names)} nodes {verb} not answer{names}"
+        if not silent:
+            return "no leader has been elected, although all nodes are reachable"
+        verb = "is" if len(silent) == 1 else "are"
+        return (
+            f"no leader, and {len(silent)} of {len(self._names)} nodes {verb} unreachable"
+            f" ({', '.join(silent)})"
+        )
 
     def _answers(self, address: Place) -> bool:
         try:

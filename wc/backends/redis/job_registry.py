@@ -169,7 +169,7 @@ def _parse(texts: Mapping[bytes, bytes]) -> tuple[list[JobSpec], dict[str, str]]
         try:
             spec = JobSpec.from_json(text)
             if spec.name != name:
-                raise SpecError(f"its specification is that of job {spec.name}")
+                raise SpecError(f"The stored specification belongs to another job, {spec.name}.")
             specs.append(spec)
         except SpecError as error:
             prefix = f"job {name}: "

@@ -58,7 +58,7 @@ REFUSAL_SECONDS = 3.0
 _NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
 #: The end of a function's error, which says where it occurred; the error of a missing permission.
 _IN_FUNCTION = re.compile(r"\.? script: (\w+), on @user_function:\d+\.$")
-USERS_CHANGED = "its users have changed, and fab provision restores them"
+USERS_CHANGED = "The Redis users have been modified. Run `fab provision` to restore them."
 _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|invalid username")
 
 
@@ -184,7 +184,7 @@ class Replica:
 
     def mark_slow(self) -> None:
         """Open the breaker, because the replica is slow to answer."""
-        self._breaker.failed("is slow to answer")
+        self._breaker.failed("responding too slowly")
 
     def round_trip_seconds(self) -> float:
         """Return the time of a small call; 0 at first. A single late answer does not count."""
@@ -245,7 +245,7 @@ class Replica:
             if not functions.is_missing(error):
                 raise
             if not self._may_load:
-                raise Rejected(self.name, "its function library is missing") from error
+                raise Rejected(self.name, "the function library is not loaded") from error
             self.library.load(self.client.unguarded)
             return round_trip()
 
@@ -255,6 +255,6 @@ def text_of(error: Exception) -> str:
     text = str(error).rpartition(" of pipeline caused error: ")[2] or type(error).__name__
     text = _IN_FUNCTION.sub(r" (in \1)", text)
     if _NOT_ALLOWED.search(text):
-        text += f": {USERS_CHANGED}"
+        text = f"{text.rstrip('.')}. {USERS_CHANGED}"
     code = getattr(error, "status_code", None)
     return f"{code} {text}" if code and not text.startswith(code) else text

@@ -35,7 +35,7 @@ def _cut_zeros(path: Path) -> None:
             end = begin + len(file.read(end - begin).rstrip(b"\0"))
     if end < size:
         os.truncate(path, end)
-        print(f"{path}: removed {size - end} zero bytes from its end", flush=True)
+        print(f"{path}: removed trailing zeros ({size - end} B)", flush=True)
 
 
 if __name__ == "__main__":

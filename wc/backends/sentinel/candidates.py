@@ -41,11 +41,11 @@ def readmit(setup: Setup, secret: str) -> None:
     states = sentinels.states(setup.sentinels, setup.service, USER, secret)
     away = max((int(state.get("s-down-time", 0)) for state in states.values()), default=0) / 1000
     if away < (patience := RETURN * setup.down_after):
-        say(f"no replica had a link to the primary lately: it has {patience:g} s to return")
+        say(f"no replica is eligible for failover, giving the primary {patience:g} s to come back")
         return
     for server in setup.servers:
         if _follow_anew(server, secret):
-            say(f"{server.name} may be chosen as the primary, which has been away for {away:.0f} s")
+            say(f"{server.name} is eligible for failover again (primary down for {away:.0f} s)")
 
 
 def _follow_anew(server: ReplicaAddress, secret: str) -> bool:
@@ -67,14 +67,15 @@ def _follow_anew(server: ReplicaAddress, secret: str) -> bool:
 
 def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
-        "wc.backends.sentinel.candidates", __doc__, "0 done", "--config etc/servers.json"
+        "wc.backends.sentinel.candidates", __doc__, "0 success", "--config etc/servers.json"
     )
     arguments, _ = parser.parse_known_args(argv)  # a Sentinel adds the event and what it is about
     try:
         setup = Setup.read(arguments.config)
         readmit(setup, setup.password())
     except (OSError, ValueError) as error:
-        print(f"{arguments.config}: {error}; run `fab provision`", file=sys.stderr)
+        print(f"Cannot load {arguments.config}: {error}", file=sys.stderr)
+        print("Run `fab provision` to restore the configuration.", file=sys.stderr)
         return 2
     return 0
 

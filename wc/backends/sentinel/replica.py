@@ -46,8 +46,10 @@ class SentinelReplica(Replica):
 
     def write_error(self) -> str:
         reason = super().write_error()
-        silent = reason and sentinels.silent(self._config.servers, self._user, self._password)
-        return f"{reason.rstrip('.')}; no answer from {', '.join(silent)}" if silent else reason
+        if not reason:
+            return ""
+        silent = sentinels.silent(self._config.servers, self._user, self._password)
+        return f"{reason.rstrip('.')} (no response from {', '.join(silent)})" if silent else reason
 
     def servers(self) -> list[dict[str, Any]]:
         config = self._config

@@ -54,7 +54,7 @@ class WaitingResultStore(ResultStore):
                 raise reply
         if replicas < self._quorum - 1:
             raise redis.ResponseError(
-                f"NOREPLICAS {replicas + 1} of {self._servers} servers had a commit after"
-                f" {WAIT_SECONDS:g} s, {self._quorum} must have it"
+                f"NOREPLICAS Only {replicas + 1} of {self._servers} servers acknowledged the commit"
+                f" within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
             )
         return list(replies[-2])

@@ -33,8 +33,8 @@ class Sentinels(Sentinel):
                 ip, port = discover(service_name)
             except MasterNotFoundError:
                 raise redis.ConnectionError(
-                    "no Sentinel knows a primary that answers: a failover is under way, or too few"
-                    " servers answer for one"
+                    "The Sentinels cannot find a reachable primary. Either a failover is in"
+                    " progress, or too few servers are up to start one."
                 ) from None
             return str(ip), int(port)
 

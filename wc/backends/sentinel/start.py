@@ -128,13 +128,13 @@ def _awaited(patience: float | None, keys: dict[str, int], others: list[str]) ->
     data."""
     if patience is not None:
         return (
-            f"was the primary: waits up to {patience:g} s for the Sentinels to choose another,"
-            " which may have more"
+            f"this server was the primary and may have lost writes, waiting up to {patience:g} s"
+            " for the Sentinels to promote another server"
         )
     if full := [name for name in others if keys.get(name)]:
-        return f"has no data: waits for the Sentinels to choose {' or '.join(full)}, which has some"
+        return f"this server has no data, waiting for the Sentinels to promote {' or '.join(full)}"
     silent = [name for name in others if name not in keys]
-    return f"has no data: waits for {' and '.join(silent)} to answer, which may have some"
+    return f"this server has no data, waiting for {' and '.join(silent)}, which may have a copy"
 
 
 def _has_data(setup: Setup) -> bool:
@@ -183,7 +183,8 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     if program == "redis":
         mend(setup.data)
         primary = choose_primary(setup, secret)
-        say("is the primary" if primary is None else f"is a replica of {primary.name}")
+        role = "the primary" if primary is None else f"a replica of {primary.name}"
+        say(f"starting as {role}")
         text = redis_text(provisioned, secret, primary)
     else:
         before = path.read_text() if path.exists() else ""
@@ -197,7 +198,7 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
 
 def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
-        "wc.backends.sentinel.start", __doc__, "that of Redis", "redis --config etc/servers.json"
+        "wc.backends.sentinel.start", __doc__, "same as Redis", "redis --config etc/servers.json"
     )
     parser.add_argument("program", choices=("redis", "sentinel"))
     arguments = parser.parse_args(argv)
@@ -205,7 +206,8 @@ def main(argv: list[str] | None = None) -> int:
         setup = Setup.read(arguments.config)
         path = prepare(arguments.program, setup, arguments.config)
     except (OSError, ValueError) as error:
-        print(f"{arguments.config}: {error}; run `fab provision`", file=sys.stderr)
+        print(f"Cannot start {arguments.program} with {arguments.config}: {error}", file=sys.stderr)
+        print("Run `fab provision` to restore the configuration.", file=sys.stderr)
         return 2
     mode = ["--sentinel"] if arguments.program == "sentinel" else []
     return os.execvp(setup.program, [setup.program, str(path), *mode])  # noqa: S606 - no shell

@@ -34,7 +34,7 @@ static int
 begin(TableObject *self)
 {
     if (self->busy) {
-        PyErr_SetString(PyExc_RuntimeError, "this tally is in use by another thread");
+        PyErr_SetString(PyExc_RuntimeError, "This tally is in use by another thread.");
         return -1;
     }
     self->busy = true;
@@ -50,8 +50,8 @@ failed_with(int failure)
     else if (failure == LONG_WORD)
         PyErr_SetNone(LongWord);
     else if (failure == TOO_LARGE)
-        PyErr_SetString(PyExc_OverflowError, "more than 2^32 distinct words, or a word of more than "
-                                             "2^32 bytes, or a sum of counts of more than 64 bits");
+        PyErr_SetString(PyExc_OverflowError, "The tally is too large. It is limited to 2^32 distinct words, "
+                                             "2^32 bytes per word and a total count that fits in 64 bits.");
     return failure != OK;
 }
 
@@ -211,7 +211,7 @@ Table_top(TableObject *self, PyObject *argument)
     if (most == -1 && PyErr_Occurred())
         return NULL;
     if (most < 0)
-        return PyErr_Format(PyExc_ValueError, "top %zd: 0 (for all words) or more expected", most);
+        return PyErr_Format(PyExc_ValueError, "The number of top words cannot be negative, got %zd.", most);
     if (begin(self))
         return NULL;
     const Table *table = &self->table;
@@ -320,39 +320,40 @@ Table_memory(TableObject *self, void *Py_UNUSED(closure))
 
 static PyMethodDef Table_methods[] = {
     {"feed", (PyCFunction)Table_feed, METH_VARARGS,
-     "feed(piece[, wide]): count the words between white space that a piece of UTF-8 completes. With a "
-     "second table, count runs of ASCII letters, lower-cased, and wider characters instead: runs that "
-     "are not ASCII in `wide`. Raises BadText(offset, bytes), LongWord."},
+     "feed(piece[, wide]): Count the whitespace-separated words in the next chunk of UTF-8. If `wide` is "
+     "given, count runs of lowercased ASCII letters and non-ASCII characters instead, and put the runs "
+     "that are not pure ASCII in `wide`. Raises BadText(offset, bytes) or LongWord."},
     {"finish", (PyCFunction)Table_finish, METH_VARARGS,
-     "finish([wide]): end the text, and count its last word. Raises as feed() does."},
+     "finish([wide]): Count the last word of the text. Raises the same exceptions as feed()."},
     {"count", (PyCFunction)Table_count, METH_VARARGS,
-     "count(words, times=1): add `times` to the count of each word in a list."},
+     "count(words, times=1): Add `times` to the count of each word in a list."},
     {"add", (PyCFunction)Table_add, METH_VARARGS,
-     "Add the counts of deltas; one call with many is faster. Raises BadDelta."},
+     "Add one or more deltas. Passing them in a single call is faster. Raises BadDelta."},
     {"subtract", (PyCFunction)Table_subtract, METH_O,
-     "Subtract a delta's counts. Raises BadDelta, or ValueError for a negative count."},
+     "Subtract a delta. Raises BadDelta, or ValueError if a count would become negative."},
     {"pack", (PyCFunction)Table_pack, METH_NOARGS, "Return all counts as one delta."},
     {"pack_with_unusual", (PyCFunction)Table_pack_with_unusual, METH_NOARGS,
-     "Return pack(), and the words that normal form C may change or with a byte order mark, each with a newline."},
+     "Return the result of pack() and the words that may need NFC normalization or contain a byte order "
+     "mark, one per line."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
-    {"top", (PyCFunction)Table_top, METH_O, "Return the k most frequent words, 0 for all."},
+    {"top", (PyCFunction)Table_top, METH_O, "Return the k most frequent words, or all words if k is 0."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
-     "rows(first, most): return (the next `first`, or 0 at the end; up to `most` (word, count))."},
+     "rows(first, most): Return the next cursor (0 when done) and up to `most` (word, count) pairs."},
     {"part", (PyCFunction)Table_part, METH_VARARGS,
-     "part(first, most): return (the next `first`, or 0 at the end; up to `most` words in descending order, "
-     "as count, word, count, word, ...)."},
+     "part(first, most): Return the next cursor (0 when done) and up to `most` words in descending order, "
+     "as a flat list of alternating counts and words."},
     {"get", (PyCFunction)Table_get, METH_O, "Return the count of a word."},
     {NULL, NULL, 0, NULL},
 };
 
 static PyGetSetDef Table_properties[] = {
     {"total", (getter)Table_total, NULL, "The sum of all counts.", NULL},
-    {"memory", (getter)Table_memory, NULL, "Bytes that the table takes.", NULL},
+    {"memory", (getter)Table_memory, NULL, "The table's memory usage in bytes.", NULL},
     {NULL, NULL, NULL, NULL, NULL},
 };
 
 static PyType_Slot Table_slots[] = {
-    {Py_tp_doc, "Table(random): words and their counts."},
+    {Py_tp_doc, "Table(random): A hash table that maps words to counts."},
     {Py_tp_new, Table_new},
     {Py_tp_dealloc, Table_dealloc},
     {Py_sq_length, Table_length},
@@ -371,7 +372,7 @@ static PyType_Spec Table_spec = {
 static struct PyModuleDef kernel_module = {
     PyModuleDef_HEAD_INIT,
     .m_name = "wc.counts._kernel",
-    .m_doc = "Counting and folding, compiled. Use wc.counts.kernel.",
+    .m_doc = "The C implementation of word counting. Import wc.counts.kernel instead of this module.",
     .m_size = -1,
 };
 

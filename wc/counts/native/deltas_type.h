@@ -20,13 +20,13 @@ static const char *
 check_head(const uint8_t *at, size_t size)
 {
     if (size < HEADER || memcmp(at, FORMAT, 3))
-        return "not a delta";
+        return "This is not a delta.";
     PyObject *digest = at[3] == FORMAT[3] ? digest_of(at + BODY, size - BODY) : NULL;
     if (!digest)
         return "";
     bool equal = memcmp(PyBytes_AsString(digest), at + 4, 16) == 0;
     Py_DECREF(digest);
-    return equal ? NULL : "checksum mismatch: the delta was damaged, fetch or count it again";
+    return equal ? NULL : "The counts are corrupt (checksum mismatch) and must be fetched again or recomputed.";
 }
 
 /* Check all of a delta. Returns true and sets an exception if anything is wrong. `packed` must be a bytes
@@ -48,8 +48,8 @@ is_refused(PyObject *packed, Delta *delta)
         PyErr_SetString(BadDelta, wrong);
     else if (wrong && !PyErr_Occurred())
         PyErr_Format(BadDelta,
-                     "version %d at byte 3: only %d is known here "
-                     "(another version of faultline counted this: start the job anew)",
+                     "These counts use format version %d, but this release of faultline only "
+                     "supports version %d. Run the job again from scratch.",
                      (uint8_t)at[3], FORMAT[3]);
     return wrong != NULL;
 }
@@ -96,7 +96,7 @@ Table_subtract(TableObject *self, PyObject *packed)
                              : PyUnicode_DecodeUTF8((const char *)lack.bytes,
                                                     (Py_ssize_t)lack.length, "strict");
     if (text)
-        PyErr_Format(PyExc_ValueError, "cannot take %llu of %.80R away: only %llu counted",
+        PyErr_Format(PyExc_ValueError, "Cannot subtract %llu from the count for %.80R, which is only %llu.",
                      (unsigned long long)lack.count, text, (unsigned long long)lack.have);
     Py_XDECREF(text);
     return NULL;

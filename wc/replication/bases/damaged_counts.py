@@ -13,6 +13,7 @@ from functools import partial
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
 from wc.core.flow.delta_batches import Fetch, batches
+from wc.core.messages import plural
 from wc.counts.compressed import is_damaged
 from wc.crdt.dot_sets import DotSets
 
@@ -66,7 +67,7 @@ def _remove(
 ) -> int:
     store.discard(origin, deltas, negatives, base=base)
     lost = store.recheck(origin)
-    log.error("%s: a replica had damaged counts of %d dots of %s", job, lost, origin)
+    log.error("%s: discarded corrupt counts for %s from %s", job, plural(lost, "split"), origin)
     return lost
 
 

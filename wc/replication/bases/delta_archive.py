@@ -33,7 +33,7 @@ class Archive:
     def add(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> None:
         """Store these deltas durably, in the form that they have, without damaged ones."""
         if not self._path.parent.is_dir():
-            raise FileNotFoundError(f"{self._path.parent}: the job's folder is not there")
+            raise FileNotFoundError(f"The job directory {self._path.parent} does not exist.")
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:
             # With FULL, a power cut may bring the journal back, which undoes the last transaction.
             db.execute("PRAGMA synchronous = EXTRA")

@@ -67,9 +67,9 @@ class NextBase:
         packed = self._tally.pack()
         if len(packed) > LARGEST_VALUE:
             raise BaseTooLarge(
-                f"the sum of {self._origin} has {len(self._tally):,} words and takes "
-                f"{len(packed):,} bytes, Redis stores {LARGEST_VALUE:,}; its splits stay separate "
-                "and take more memory"
+                f"The combined counts from {self._origin} ({len(self._tally):,} words, "
+                f"{len(packed):,} bytes) exceed the Redis limit of {LARGEST_VALUE:,} bytes per "
+                "value. The splits will be kept separately, which uses more memory."
             )
         return packed
 

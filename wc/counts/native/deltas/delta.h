@@ -92,8 +92,8 @@ sum_columns(const Delta *delta, Sums *sums)
         sum.longest = length > sum.longest ? length : sum.longest;
     }
     *sums = sum;
-    return none ? "a count is 0: at least 1 expected"
-           : over ? "its counts do not fit in 64 bits"
+    return none ? "Every count must be at least 1, got 0."
+           : over ? "The total count does not fit in 64 bits."
                   : NULL;
 }
 
@@ -109,10 +109,10 @@ check_words(const Delta *delta)
         uint64_t length = length_at(delta, i);
         uint32_t hash = hash_of(CANONICAL, word, length, delta->end - word > INLINE_BYTES);
         if (length && continues(word[0]))
-            return "a word is not UTF-8";
+            return "A word is not valid UTF-8.";
         if (i && last_hash >= hash &&
             (last_hash > hash || compare_words(last, last_length, word, length) >= 0))
-            return "a word is not behind the word before it";
+            return "A word is duplicated or out of order.";
         last = word;
         last_length = length;
         last_hash = hash;
@@ -126,21 +126,21 @@ static inline const char *
 read_header(const uint8_t *at, size_t size, Delta *delta)
 {
     if (size < HEADER)
-        return "truncated: a delta has at least 40 bytes";
+        return "The delta is truncated. Expected at least 40 bytes.";
     delta->words = fetch(at + 20, 8);
     delta->total = fetch(at + 28, 8);
     delta->count_width = at[36];
     delta->length_width = at[37];
     if (delta->count_width != 1 && delta->count_width != 2 && delta->count_width != 4 &&
         delta->count_width != 8)
-        return "count width at byte 36: one of 1, 2, 4, 8 expected";
+        return "The count width at byte 36 must be 1, 2, 4 or 8.";
     if (delta->length_width != 1 && delta->length_width != 2 && delta->length_width != 4)
-        return "length width at byte 37: one of 1, 2, 4 expected";
+        return "The length width at byte 37 must be 1, 2 or 4.";
     if (at[38] || at[39])
-        return "bytes 38 and 39: zeros expected";
+        return "Header bytes 38 and 39 must be zero.";
     uint64_t columns = delta->count_width + delta->length_width;
     if (delta->words > (size - HEADER) / columns)
-        return "truncated: fewer bytes than its words need";
+        return "The delta is truncated. It is too short for the number of words in its header.";
     delta->counts = at + HEADER;
     delta->lengths = delta->counts + delta->words * delta->count_width;
     delta->bytes = delta->lengths + delta->words * delta->length_width;
@@ -158,20 +158,20 @@ read_delta(const uint8_t *at, size_t size, Delta *delta)
         return wrong;
     uint64_t left = (uint64_t)(delta->end - delta->bytes);
     if (sums.bytes != left)
-        return sums.bytes > left ? "truncated: a word goes on behind the end"
-                                 : "bytes follow the last word";
+        return sums.bytes > left ? "The delta is truncated. A word extends past the end of the data."
+                                 : "The delta has extra bytes after the last word.";
     /* Check all words as one text: then each is well-formed if none begins within a character, which
      * check_words() checks. */
     if (well_formed(delta->bytes, delta->end) != delta->end)
-        return "a word is not UTF-8";
+        return "A word is not valid UTF-8.";
     if ((wrong = check_words(delta)))
         return wrong;
     if (sums.total != delta->total)
-        return "the counts do not add up to the header's total";
+        return "The counts do not add up to the total in the header.";
     if (width_of(sums.most) != delta->count_width)
-        return "count width is not the smallest: not canonical";
+        return "The delta is not canonical. Its count width is larger than necessary.";
     if (width_of(sums.longest) != delta->length_width)
-        return "length width is not the smallest: not canonical";
+        return "The delta is not canonical. Its length width is larger than necessary.";
     return NULL;
 }
 
