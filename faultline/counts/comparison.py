@@ -30,7 +30,8 @@ from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.inventory.schema import LOCAL
-from provision.reporting.formats import format_size, plural
+from provision.reporting.formats import format_list, format_size, plural, sentence
+from provision.reporting.result import reasons
 from wc.core.records import HostState
 from wc.jobs.spec import JobSpec
 from wc.verify import word_table
@@ -96,7 +97,7 @@ def verify(
     replies = ask(cluster, spec.name, hosts)
     deadline = time.monotonic() + CONVERGENCE_TIMEOUT
     while _is_converging(spec.name, replies) and time.monotonic() < deadline:
-        report("waiting until all replicas have the same counts and have published them")
+        report("waiting for the replicas to converge and publish their counts")
         time.sleep(POLL_SECONDS)
         replies = ask(cluster, spec.name, hosts)
     if reason := _unfinished(spec.name, replies):
@@ -110,7 +111,7 @@ def verify(
         except HostError as error:
             return answer | {"reason": str(error)}
         answer |= {"words": expected.words, "tokens": expected.tokens}
-        names = ", ".join(host.name for host in hosts)
+        names = format_list(host.name for host in hosts)
         report(f"comparing {plural(expected.words, 'distinct word')} with the counts on {names}")
         compared = _compare_table(cluster, spec, expected.table, limit, hosts)
     failures = []
@@ -126,7 +127,7 @@ def verify(
     if wrong and alike and (reason := _changed_input(cluster, spec)):
         wrong, failures = [], [reason]
     verdict = verdicts.Verdict.of(wrong, failures).verdict
-    return answer | {"verdict": verdict, "reason": "; ".join(failures)}
+    return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
 
 
 def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
@@ -138,10 +139,11 @@ def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
         return ""
     if not paths:
         return ""
-    more = f" (and {plural(len(paths) - 1, 'other file')})" if len(paths) > 1 else ""
+    more = f" and {plural(len(paths) - 1, 'other file')}" if len(paths) > 1 else ""
     return (
-        f"{paths[0]}{more} may have changed since it was counted, though size and time are the "
-        f"same; `fab start-job --update --name {spec.name}` counts what changed"
+        f"{paths[0]}{more} may have changed since the job ran, even though the size and "
+        f"modification time are the same. Run `fab start-job --update --name {spec.name}` to "
+        "update the counts."
     )
 
 
@@ -164,7 +166,7 @@ class _RecountProgress:
     def update(self, origin: str, done: int) -> None:
         self._read[origin] = done
         read = format_size(sum(self._read.values()))
-        self._report(f"recounting serially: {read}{self._of} read")
+        self._report(f"recounting the input: {read}{self._of} read")
 
 
 def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
@@ -182,19 +184,22 @@ def _unfinished(name: str, replies: dict[str, HostState]) -> str:
     """Return why the job cannot be verified yet; '' if it can."""
     job = job_state(name, replies)
     if job is None:
-        return "; ".join(
-            f"{host}: {reply.get('error', 'no job')}" for host, reply in replies.items()
-        )
+        return reasons({host: r.get("error", "Job not found.") for host, r in replies.items()})
     if job.ended and job.dead:
-        dead = plural(len(job.dead), "split was", "splits were")
         dot, why = min(job.dead.items())
-        return f"the job is incomplete: {dead} given up, such as {dot}: {why['error']}"
-    if job.silent:
-        silent = "; ".join(
-            f"{host} does not answer ({reason})" for host, reason in job.silent.items()
+        return (
+            f"The job is incomplete because {plural(len(job.dead), 'split')} failed. "
+            f"Split {dot}: {why['error']}"
         )
-        return f"{silent}; if lost for good: fab verify --without {','.join(job.silent)}"
-    return "" if job.ended else f"the job has not ended: it is {job.headline}{job.waiting}"
+    if job.silent:
+        errors = " ".join(f"{h} is unreachable: {sentence(why)}" for h, why in job.silent.items())
+        return (
+            f"{errors} To skip hosts that are permanently lost, run "
+            f"`fab verify --without {','.join(job.silent)}`."
+        )
+    if job.ended:
+        return ""
+    return sentence(f"The job has not finished yet ({job.headline}). It is {job.waiting}")
 
 
 def _recount_job(

@@ -42,6 +42,6 @@ def lines(replicas: Mapping[str, Answer]) -> list[str]:
     for word in next(iter(counts.values()), ()):
         rows.append([*(f"{one[word]:,}" for one in counts.values()), printable(word)])
     errors = [
-        f"no answer from {n}: {one['error']}" for n, one in replicas.items() if n not in counts
+        f"{n} is unreachable: {one['error']}" for n, one in replicas.items() if n not in counts
     ]
     return columns(rows, ">" * len(counts) + "<") + errors

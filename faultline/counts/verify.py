@@ -15,7 +15,7 @@ from faultline.jobs.stream import sample
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import format_duration, plural
+from provision.reporting.formats import format_duration, format_list, plural, quote_word
 from provision.reporting.result import Listener, Result
 
 
@@ -24,7 +24,7 @@ def verify(
 ) -> Result[Verdict]:
     started = time.monotonic()
     with JobHosts(inventory) as cluster, listener.activity() as report:
-        report("recounting serially")
+        report("recounting the input")
         answer = verifying.verify(cluster, job, limit, report, without)
         if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
             with suppress(CommandError):  # nobody follows a sample, so it has no run yet
@@ -39,34 +39,43 @@ def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
     """Describe a verdict, in a few lines."""
     job = answer["job"]
     if answer["verdict"] == "unknown":
-        return [f"unknown: {job} could not be verified: {answer['reason']}"]
+        return [f"unknown: {job} could not be verified. {answer['reason']}"]
     replicas = answer["replicas"]
+    skipped = [f"not compared: {', '.join(answer['without'])}"] if answer["without"] else []
     if answer["verdict"] == "valid":
-        compared = min(result["published"] for result in replicas.values())
-        scope = f" of the {compared:,} most frequent" if compared < answer["words"] else ""
-        where = "in the merged value and in the published sorted set"
+        published = min(result["published"] for result in replicas.values())
+        sorted_set = "the published sorted set"
+        if published < answer["words"]:
+            sorted_set += f" (top {plural(published, 'word')})"
+        checked = f"both the merged CRDT counts and {sorted_set}"
         if any(result["merged"] is None for result in replicas.values()):
-            where = "in the sorted set, which has all counts"
+            checked = f"{sorted_set}, which holds all of this job's counts"
         return [
-            f"valid: {job}: {answer['words']:,} distinct words ({answer['tokens']:,} in all), "
-            f"recounted serially, are the same on {', '.join(replicas)}, {where}{scope} "
-            f"({format_duration(seconds)})"
-            + (f"; not compared: {', '.join(answer['without'])}" if answer["without"] else "")
+            f"valid: {job} matches an independent recount on {format_list(replicas)}",
+            f"Compared {plural(answer['words'], 'distinct word')} ({answer['tokens']:,} total) "
+            f"in {format_duration(seconds)}.",
+            f"Checked {checked}.",
+            *skipped,
         ]
-    different = (f"{name} differs in {result['different']:,}" for name, result in replicas.items())
-    unseen = "; ".join(filter(None, [", ".join(answer["without"]), answer["reason"]]))
-    lines = [f"invalid: {job}: {', '.join(different)}{unseen and f'; not compared: {unseen}'}"]
+    mismatches = ", ".join(
+        f"{plural(result['different'], 'difference')} on {name}"
+        for name, result in replicas.items()
+    )
+    lines = [f"invalid: {job} does not match an independent recount ({mismatches})"]
     for replica, form, word, expected, found in answer["differences"]:
-        lines.append(f"  {replica} ({form}): {word!r}: expected {expected:,}, found {found:,}")
-    return lines
+        lines.append(
+            f"  {replica} ({form}): expected {expected:,} for {quote_word(word)}, found {found:,}"
+        )
+    if answer["reason"]:
+        skipped.append(f"Some replicas could not be compared. {answer['reason']}")
+    return lines + skipped
 
 
 def _output_line(answer: Verdict) -> str:
     """Describe the verdict on a map-reduce job."""
     if answer["reason"]:
-        return f"{answer['verdict']}: {answer['job']}: {answer['reason']}"
+        return f"{answer['verdict']}: {answer['job']} could not be verified. {answer['reason']}"
     verdict = f"{answer['verdict']}: {answer['job']}: {answer['output']}"
     if answer["verdict"] == "valid":
-        return f"{verdict} equals the output of one process, in {plural(answer['parts'], 'part')}"
-    parts = ", ".join(answer["differences"])
-    return f"{verdict} differs from the output of one process, in {parts}"
+        return f"{verdict} matches a single-process run ({plural(answer['parts'], 'part')})"
+    return f"{verdict} differs from a single-process run in {format_list(answer['differences'])}"

@@ -8,11 +8,11 @@ from typing import Any, NotRequired, cast
 
 from faultline.counts import each_replica
 from faultline.jobs.progress.top_words import ask_top, table
-from faultline.jobs.state.job_state import JobState, ask, job_state, latest
+from faultline.jobs.state.job_state import JobState, ask, format_wait, job_state, latest
 from faultline.replicas.read_repair import Repair, repair_lines
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Host, Inventory
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural, quote_word
 from provision.reporting.result import Result, reasons
 from wc.core.records import Words
 
@@ -39,7 +39,8 @@ def top(
     side by side. A limit of 0 means all."""
     with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
-        words = ask_top(cluster, name, limit, hosts, *["--repair"] * repair)
+        options = ["--repair"] if repair else []
+        words = ask_top(cluster, name, limit, hosts, *options)
         answer = _joined(words, _state(cluster, name)[1] if repair else state)
         if each:
             highest = each_replica.top(cluster, name, limit, hosts)
@@ -110,9 +111,10 @@ def title(answer: Counts) -> Iterator[str]:
         yield f"{answer['job']}: {state}"
     else:
         yield f"{answer['job']} on {answer['host']}: {state}, {answer['applied']}/{total}"
-    yield from (f"  waits for {reason}" for reason in answer["waits_for"])
-    if not answer["waits_for"] and "replicas" not in answer:  # else it waits for these hosts
-        yield from (f"  without {name} ({why})" for name, why in answer["unreachable"].items())
+    yield from (f"  {format_wait(step)}" for step in answer["waits_for"])
+    # The pending steps and the per-replica table already mention unreachable hosts.
+    if not answer["waits_for"] and "replicas" not in answer:
+        yield from (f"  {h} is unreachable: {why}" for h, why in answer["unreachable"].items())
 
 
 def absence_lines(answer: Words) -> list[str]:
@@ -120,12 +122,12 @@ def absence_lines(answer: Words) -> list[str]:
     absent = [word for word, count in answer["words"] if not count]
     if not absent:
         return []
-    names = ", ".join(map(repr, absent))
+    names = format_list(map(quote_word, absent), "or")
     if answer["complete"]:
-        lines = [f"in no counted file (the job is complete): {names}"]
+        lines = [f"The job is complete and found no occurrences of {names}."]
     else:
-        lines = [f"not counted so far (the job is not complete): {names}"]
+        lines = [f"No occurrences of {names} have been counted so far. The job is not complete."]
     lower = [word.lower() for word in absent if word != word.lower()]
     if lower and answer.get("tokenizer") == "letters":
-        lines.append(f"the words of this job are in lower case: --words '{' '.join(lower)}'")
+        lines.append(f"This job converts words to lowercase. Try --words '{' '.join(lower)}'.")
     return lines

@@ -36,11 +36,11 @@ def _text(listing: job_list.Listing) -> Iterator[object]:
     if listing.jobs:
         yield _table(listing)
     elif listing.unreachable:
-        yield "no job on the hosts that answer"
+        yield "There are no jobs on the reachable hosts."
     else:
-        yield "no job yet; start one: fab start-job --input '/path/*.txt'"
+        yield "No jobs yet. Start one with `fab start-job --input '/path/*.txt'`."
     for host, reason in listing.unreachable.items():
-        yield f"without the files of {host} ({reason})"
+        yield f"{host} is unreachable, so its files are not included: {reason}"
 
 
 def _table(listing: job_list.Listing) -> object:
@@ -77,7 +77,7 @@ def delete_job(
         listing = job_list.ask(cluster)
         listing.origins.setdefault(name, list(spec.origins))  # no replica lists a job that starts
         job_list.require_state(listing, name, running=running)
-        done = "ended and deleted" if running else "deleted"
+        done = "canceled and deleted" if running else "deleted"
         return _delete(cluster, listing, [name], "" if dry_run else done)
 
 
@@ -96,6 +96,8 @@ def _delete(
     """``done`` says what was done; "" in a dry run."""
     later = job_list.delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
-    lines = [f"{done or 'would delete'}: {jobs}"]
-    lines += [f"{host} deletes them once it is back ({reason})" for host, reason in later.items()]
+    lines = [f"{done or 'would delete'} {jobs}"]
+    lines += [
+        f"Deletion on {host} is deferred until it recovers: {why}" for host, why in later.items()
+    ]
     return Result(Deleted(deleted=names if done else [], jobs=names, later=later), lines)

@@ -66,10 +66,10 @@ def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
         name, hosts = spec.name, finding.all_origins(cluster, spec)
         results = cluster.on_all(lambda host: cluster.ask(host, "retry-dead", "--job", name), hosts)
     revived = sum(answer["revived"] for answer in results_or_raise(results).values())
-    text = f"job {name}: no split is dead"
+    text = f"Job {name} has no failed splits."
     if revived:
         text = (
-            f"job {name}: {plural(revived, 'split is', 'splits are')} tried again; "
-            f"`fab start-job --name {name}` follows"
+            f"Retrying {plural(revived, 'failed split')} in job {name}. "
+            f"Run `fab start-job --name {name}` to follow the job's progress."
         )
     return Result(Retried(job=name, revived=revived), [text])

@@ -14,6 +14,7 @@ from faultline.wc_client.hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Detached, UsageError
+from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:  # slow to import, and other engines do without
@@ -43,7 +44,10 @@ def app_file(typed: str) -> str:
     if os.path.exists(typed):
         return typed
     if typed not in bundled:
-        raise UsageError(f"--app {typed}: no such file, and no app of {', '.join(bundled)}")
+        raise UsageError(
+            f"--app {typed} is neither a file nor a bundled app. The bundled apps are "
+            f"{format_list(bundled)}."
+        )
     return bundled[typed]
 
 
@@ -84,13 +88,13 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
             if not begun:
                 raise
             raise Detached(
-                f"the workers continue; run the same command with --name {job.name} to follow them "
-                "and get the output"
+                f"The job is still running. Run the same command with --name {job.name} to follow "
+                "its progress and get the output."
             ) from None
     for warning in summary.pop("warnings"):
         listener.warn(warning)
     text = (
-        f"{summary['output']}: {summary['lines']:,} lines in {summary['seconds']:.1f} s, by "
-        f"{summary['maps']} map and {summary['reduces']} reduce tasks"
+        f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "
+        f"({plural(summary['maps'], 'map task')}, {plural(summary['reduces'], 'reduce task')})"
     )
     return Result(cast(Output, summary), [text])

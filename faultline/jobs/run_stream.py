@@ -22,6 +22,7 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import divided
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
 from wc.jobs.spec import JobSpec
 
@@ -57,7 +58,7 @@ def stream(
         spec = starting.start(cluster, request, listener.say)
         action = "started"
         if request.name not in ("", spec.name):
-            action += f" (you can still call it {request.name}, the name of a deleted job)"
+            action += f" (alias {request.name}, previously used by a deleted job)"
         listener.say(f"stream {spec.name}: {action}")
         if not wait:
             return Result(StreamResult(job=spec.name))
@@ -70,11 +71,15 @@ def stream(
             listener.say(line)
         run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
         if run and figures["shed"]:
-            listener.say(f"{run}/{SHED} names the files that were shed")
+            listener.say(f"The files that were shed are listed in {run}/{SHED}.")
     words = found["words"]
     answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
     answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
-    shed = "" if figures["complete"] else f"stream {spec.name}: some files were shed"
+    shed = (
+        ""
+        if figures["complete"]
+        else f"Stream {spec.name} is incomplete because some files were shed."
+    )
     return Result(answer, table(words) if top else (), incomplete(spec.name, progress) or shed)
 
 
@@ -84,10 +89,12 @@ def highest_rate(
     with JobHosts(inventory) as cluster:
         kept_up, too_much, trials = max_rate.find(cluster, request, listener)
     text = (
-        f"highest rate that the cluster kept up with for {max_rate.TRIAL_SECONDS:g} s: "
-        f"{kept_up:,.0f} files/s ({too_much:,.0f} files/s were too many)"
+        f"highest rate sustained for {max_rate.TRIAL_SECONDS:g} s: "
+        f"{kept_up:,.0f} files/s (fell behind at {too_much:,.0f} files/s)"
     )
-    failed = "" if kept_up else f"every rate was too high: {trials[-1]['why']}"
+    failed = (
+        "" if kept_up else f"The cluster fell behind even at the lowest rate: {trials[-1]['why']}."
+    )
     return Result(StreamResult(rate=kept_up, trials=trials), [text], failed)
 
 
@@ -102,13 +109,16 @@ def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
         return to_the_end()
     except KeyboardInterrupt:
         listener.was_interrupted = True
-        listener.say("\nsending stopped; counting the files already sent (Ctrl-C: leave now)")
+        listener.say(
+            "\nStopped sending. Counting the files already sent. Press Ctrl-C again to exit."
+        )
         try:
             _end(cluster, spec)
             return to_the_end()
         except KeyboardInterrupt:
             raise Interrupted(
-                f"stream {spec.name} still counts the files already sent; fab status shows it"
+                f"Stream {spec.name} is still counting the files already sent. Run `fab status` "
+                "to check its progress."
             ) from None
 
 
@@ -116,9 +126,9 @@ def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
     with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         was_running = _end(cluster, spec)
-    text = f"stream {spec.name} had already ended"
+    text = f"Stream {spec.name} has already ended."
     if was_running:
-        text = f"stream {spec.name}: sending stopped; the files already sent are counted"
+        text = f"Stream {spec.name} has stopped sending. Files already sent will still be counted."
     return Result(EndedStream(job=spec.name), [text])
 
 
@@ -127,13 +137,15 @@ def _end(cluster: JobHosts, spec: JobSpec) -> bool:
     host does not answer and so goes on."""
     name = spec.name
     if not spec.stream:
-        raise JobError(f"job {name} is no stream; fab cancel-job --job {name} ends and deletes it")
+        raise JobError(
+            f"Job {name} is not a stream. Run `fab cancel-job --job {name}` to stop and delete it."
+        )
     hosts = finding.all_origins(cluster, spec)
     answers = cluster.on_all(lambda host: cluster.ask(host, "end-stream", "--job", name), hosts)
     if failed := [answer for answer in answers.values() if isinstance(answer, HostError)]:
         raise JobError(
-            f"stream {name} still runs; hosts not stopped: {'; '.join(map(str, failed))}; "
-            f"run fab end-stream --job {name} again once they answer"
+            f"Stream {name} could not be stopped on every host. {' '.join(map(sentence, failed))} "
+            f"Run `fab end-stream --job {name}` again when all hosts are reachable."
         )
     return any(isinstance(a, HostError) or not a.get("had_ended") for a in answers.values())
 
@@ -155,7 +167,10 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
 def _window_text(answer: Windows) -> Iterator[object]:
     from faultline.jobs.progress.word_table import window_table  # noqa: PLC0415 - programs need no tables
 
-    none = f"job {answer['job']} has no window yet; fab stream --window 10s keeps some"
+    none = (
+        f"Job {answer['job']} has no windows yet. To record windows, start the stream with an "
+        "option such as --window 10s."
+    )
     yield window_table(answer["windows"]) if answer["windows"] else none
     for host, reason in answer["silent"].items():
-        yield f"{host} does not answer, and may have more windows: {reason}"
+        yield f"{host} is unreachable, so some windows may be missing: {reason}"

@@ -80,9 +80,9 @@ def start_job(
         delete = partial(_delete_ended, cluster, listener) if anew else None
         try:
             job = submission.start(cluster, request, begun.append, delete, listener.say)
-            action = "attached to it" if job.attached else "started"
+            action = "attached" if job.attached else "started"
             if request.name not in ("", job.name):
-                action += f" (you can still call it {request.name}, the name of a deleted job)"
+                action += f" (alias {request.name}, previously used by a deleted job)"
             listener.say(f"job {job.name}: {action}")
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
             if not wait:
@@ -98,14 +98,17 @@ def start_job(
             if not begun:  # nothing has started on any host
                 raise
             raise Detached(
-                f"job {begun[0]} keeps running; follow it: fab start-job --name {begun[0]}"
+                f"Job {begun[0]} is still running. Run `fab start-job --name {begun[0]}` to follow "
+                "its progress."
             ) from None
         from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - see above
 
         answer |= ended(progress, found)
         if job.attached and progress.had_ended:
-            hint = "--replace counts anew"
-            listener.say(f"job {job.name}: it had already ended; nothing was counted ({hint})")
+            listener.say(
+                f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
+                "recount from scratch."
+            )
         data = recorded.ask(cluster, job.name, job.spec.created)
         workers = worker_figures.of_run(cluster, job.name, data)
         for text in (*worker_figures.lines(workers), *summary_lines(job.spec, progress)):
@@ -135,7 +138,7 @@ def final_words(
         if not states or words.get("digest") in (None, *states):  # an earlier version sends none
             return progress, words
         if not warned:
-            listener.warn(f"job {job}: waits for the driver of {words['host']} to publish again")
+            listener.warn(f"job {job}: waiting for {words['host']} to republish the results")
             warned = True
         time.sleep(RETRY_SECONDS)
 
@@ -154,9 +157,10 @@ def incomplete(job: str, progress: Progress) -> str:
         dot: why["error"] for o in progress.outcomes.values() for dot, why in o["dead"].items()
     }
     if not errors:
-        return f"job {job} is incomplete: some files were shed"
-    dead = plural(len(errors), "split was", "splits were")
-    return f"job {job} is incomplete: {dead} given up, such as {': '.join(min(errors.items()))}"
+        return f"Job {job} is incomplete because some files were shed."
+    dot, error = min(errors.items())
+    splits = plural(len(errors), "split")
+    return f"Job {job} is incomplete because {splits} failed. Split {dot}: {error}"
 
 
 def warning(spec: JobSpec, listener: Listener) -> JobResult:
@@ -172,9 +176,9 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
     listing = job_list.ask(cluster)
     job_list.require_state(listing, name, running=False)
     later = job_list.delete(cluster, listing, [name])
-    listener.say(f"job {name}: deleted, to be counted anew")
+    listener.say(f"job {name}: deleted, recounting from scratch")
     for host, reason in later.items():
-        listener.say(f"{host} will delete it once it is back ({reason})")
+        listener.say(f"Deletion on {host} is deferred until it recovers: {reason}")
 
 
 def _outdated(
@@ -193,7 +197,7 @@ def _outdated(
     try:
         changes = revisions.changes_since(cluster, job.spec)
     except (HostError, JobError) as error:
-        listener.warn(f"job {job.name}: cannot check whether its files have changed: {error}")
+        listener.warn(f"Cannot check whether the files in job {job.name} have changed. {error}")
         answer["files"] = None
         return ""
     if changes != revisions.Revision():

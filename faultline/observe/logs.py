@@ -13,6 +13,7 @@ from provision.connect.hosts import divided
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result, Verbatim
 
 
@@ -79,9 +80,10 @@ def of_tasks(
         for host, text in outputs.items()
         for line in text.splitlines()
     ]
-    none = [] if unreachable else [f"no task of job {name} has printed anything"]
+    none = [] if unreachable else [f"The tasks in job {name} have not printed anything."]
     answer = Log(lines=lines, unreachable=unreachable)
-    return Result(answer, [*map(Verbatim, lines)] or none, "; ".join(unreachable.values()))
+    failed = " ".join(map(sentence, unreachable.values()))
+    return Result(answer, [*map(Verbatim, lines)] or none, failed)
 
 
 def _lines(
@@ -95,8 +97,8 @@ def _lines(
     files = connector.run(f"ls {quote(folder)} 2>/dev/null", check=False).stdout.split()
     names = sorted(name.removesuffix(".log") for name in files if name.endswith(".log"))
     if program not in names:
-        hint = nearest(program, names) if names else "there are none yet: run `fab provision`"
-        raise UsageError(f'no log of "{program}" on {host.name}: {hint}')
+        hint = nearest(program, names) if names else "Run `fab provision` first."
+        raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
     path = quote(f"{folder}/{program}.log")
     # -F: supervisord rotates the log.
     yield from connector.stream(f"tail -n {count} {'-F' if follow else ''} {path} 2>/dev/null")

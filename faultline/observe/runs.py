@@ -31,7 +31,7 @@ def runs(inventory: Inventory) -> Result[Runs]:
     folder = RunFolders(inventory.runs.folder)
     with folder.as_owner():
         rows = [_row(run) for run in folder.all()]
-    none = f"no run in {folder.path.absolute()} yet: {LEAVES_RUNS}"
+    none = f"There are no runs in {folder.path.absolute()} yet. {LEAVES_RUNS}"
     return Result(Runs(runs=rows), _text(rows) if rows else [none])
 
 
@@ -59,7 +59,7 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
     table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
     table.add_column("run", overflow="fold")
     table.add_column("kind", no_wrap=True)
-    for column in ("age", "took", "inputs", "verdict", "size"):
+    for column in ("age", "duration", "inputs", "verdict", "size"):
         table.add_column(column, justify="right", no_wrap=True)
     for row in rows:
         table.add_row(
@@ -74,7 +74,7 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
     yield table
     for row in rows:
         if row["missing"]:
-            yield f"{row['run']}: without the data of {', '.join(row['missing'])}"
+            yield f"{row['run']}: no data from {', '.join(row['missing'])}"
         if row["unseen"]:
             yield f"{row['run']}: {'; '.join(row['unseen'])}"
 
@@ -91,7 +91,8 @@ def timeline(
         from faultline.observe.timeline import html, png, reading  # noqa: PLC0415 - check options first
     except ModuleNotFoundError as error:
         raise RunError(
-            f"timelines need {error.name}, which is not installed: run {install_command('control')}"
+            f"Drawing a timeline requires {error.name}. Install it with "
+            f"`{install_command('control')}`."
         ) from None
     with folder.as_owner():
         data = reading.read(selected)
@@ -101,18 +102,19 @@ def timeline(
     picture, page = path / "timeline.png", path / "timeline.html"
     failed = ""
     if show and not webbrowser.open(page.as_uri()):
-        listener.warn(failed := f"there is no browser here that could open {page}")
+        listener.warn(failed := f"Could not find a browser to open {page}.")
     answer = Timeline(run=selected.name, png=str(picture), html=str(page))
     return Result(answer, [str(picture), str(page)], failed)
 
 
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
     """Return the message for a chaos run, with the runs of its jobs if they are still there."""
-    text = f"{chaos.name}: a chaos run has no timeline of its own"
+    text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
     names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
-    others = ", ".join(names) or "one that fab runs lists"
-    return f"{text}; name another by --run: {others}"
+    if names:
+        return f"{text} Use --run to draw one of its jobs: {', '.join(names)}."
+    return f"{text} Use --run to choose another run from `fab runs`."
 
 
 def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TextIO
 from faultline.observe.status.gathering import Status, gather
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:
@@ -29,7 +30,8 @@ def status(
         current = gather(cluster, job)
         if every is None:
             is_short = bool(listener.out and listener.out.isatty()) and not everything
-            return Result(current, _text(current, is_short), "; ".join(troubles(current)))
+            failed = " ".join(map(sentence, troubles(current)))
+            return Result(current, _text(current, is_short), failed)
         screen = listener if listener.is_person else Listener()
         with suppress(KeyboardInterrupt), screen.live(partial(_screen, everything)) as draw:
             while True:
@@ -46,9 +48,10 @@ def troubles(status: Status) -> list[str]:
     found = []
     for name, host in status["hosts"].items():
         if host["error"] or not (host["processes"] or host["idle"]):
-            found.append(f"{name}: {host['error'] or 'no process runs (run: fab provision)'}")
+            reason = host["error"] or "No processes are running. Run `fab provision`."
+            found.append(f"{name}: {reason}")
         found += [
-            f"{name} {program}: not ready: {why}" for program, why in host["not_ready"].items()
+            f"{name} {program} is not ready: {why}" for program, why in host["not_ready"].items()
         ]
     replicas = status["replicas"].items()
     found += [f"{name}: {one['error']}" for name, one in replicas if not one["reachable"]]

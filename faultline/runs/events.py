@@ -58,7 +58,7 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
     recorded = rows[1:]
     for before, row in pairwise(recorded):
         if row["at"] - before["at"] > SILENCE_SECONDS:
-            text = "nothing measured: the driver was away"
+            text = "driver down, no measurements"
             yield event(host, "driver-away", text, before["at"], row["at"])
         yield from _workers(host, before.get("workers", {}), row.get("workers", {}), row["at"])
     yield from _redis(host, recorded)
@@ -67,7 +67,7 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
             text = plural(int(taken), "split taken over", "splits taken over")
             yield event(host, "takeover", text, row["at"])
     for first, last in _spans(rows, lambda before, row: _growth(before, row, "waited") > 0):
-        text = f"injection held back for {_growth(first, last, 'waited'):.1f} s"
+        text = f"sending blocked for {_growth(first, last, 'waited'):.1f} s"
         yield event(host, "backpressure", text, first["at"], last["at"])
 
 
@@ -96,23 +96,23 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         were_apart |= together is not None and at - together > APART_SECONDS
         if were_apart and digest in lasting:
             were_apart = False
-            yield from (event(name, "alike", "replicas are alike", at) for name in latest)
+            yield from (event(name, "alike", "replicas converged", at) for name in latest)
         together = at
 
 
 def _workers(host: str, before: dict[str, int], now: dict[str, int], at: float) -> Iterator[Event]:
     for name in sorted(before.keys() - now.keys()):
-        yield event(host, "worker-gone", f"{name} is gone", at)
+        yield event(host, "worker-gone", f"{name} went down", at)
     for name in sorted(name for name in now if now[name] != before.get(name)):
-        yield event(host, "worker-back", f"{name} was started", at)
+        yield event(host, "worker-back", f"{name} started", at)
 
 
 def _redis(host: str, rows: Sequence[Row]) -> Iterator[Event]:
     for first, last in _spans(rows, lambda before, _: before.get("redis", 0) is None):
-        yield event(host, "redis-away", "Redis does not answer", first["at"], last["at"])
+        yield event(host, "redis-away", "Redis not responding", first["at"], last["at"])
     for before, row in pairwise([row for row in rows if row.get("redis")]):
         if before["redis"]["id"] != row["redis"]["id"]:
-            yield event(host, "redis-back", "Redis was started again", row["at"])
+            yield event(host, "redis-back", "Redis restarted", row["at"])
 
 
 def _growth(before: Row, row: Row, *path: str) -> float:

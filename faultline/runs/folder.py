@@ -24,8 +24,8 @@ from provision.user_files.owner import acting_as_owner
 RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
 HISTORY = "history.jsonl"
 LEAVES_RUNS = (
-    "fab start-job leaves one there, or record-history for programs of your own; draw a job that"
-    " nobody followed by fab timeline --job NAME"
+    "Runs are recorded by `fab start-job` and `fab record-history`. To draw a job that ran in the "
+    "background, run `fab timeline --job NAME`."
 )
 
 
@@ -61,7 +61,7 @@ class Run:
         """Texts about what the run and its verdict leave out, besides the data of missing hosts."""
         texts = []
         if not self.facts.get("ended", True):
-            texts.append("recorded before its end")
+            texts.append("recorded while still running")
         elif not self.facts.get("figures", {}).get("complete", True):
             texts.append("not all splits were counted")
         without = (_json(self.path / VERDICT) or {}).get("without")
@@ -110,11 +110,12 @@ class RunFolders:
         """Return the run of that name or path; "latest" is the run that began last."""
         runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
         if not runs:
-            raise RunError(f"no run in {self.path.absolute()} yet: {LEAVES_RUNS}")
+            raise RunError(f"There are no runs in {self.path.absolute()} yet. {LEAVES_RUNS}")
         for run in runs:
             if folder_name in (run.name, LATEST):
                 return run
-        raise RunError(f"no run {name!r}: {nearest(folder_name, (run.name for run in runs))}")
+        hint = nearest(folder_name, (run.name for run in runs))
+        raise RunError(f"There is no run {name!r}. {hint}")
 
     def write(self, name: str, files: Mapping[str, str | bytes]) -> Path:
         """Write files into the run's folder, in this order."""

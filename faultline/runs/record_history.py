@@ -21,6 +21,7 @@ from provision.build.cache import version
 from provision.connect.hosts import Hosts, divided
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener, Result
 from provision.user_files.text_file import read_text
 
@@ -57,15 +58,18 @@ def record_history(
     missing = {host: str(error) for host, error in failed.items()}
     later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
     faults = [one for one in later if one["began"] <= end] or later  # else all came too late
-    gaps = [f"the faults of {', '.join(missing)} are missing"] if missing else []
+    gaps = [f"The fault history could not be read from {format_list(missing)}."] if missing else []
     names = {host.name for host in inventory.hosts}  # `cluster.clients` calls its own h1, or h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
     verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
     for host, reason in missing.items():
-        listener.warn(f"the faults of {host} are missing: {reason}")
+        listener.warn(
+            f"Cannot read the fault history from {host}: {reason.removeprefix(f'{host}: ')}"
+        )
     answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
-    return Result(answer, [str(verdict), str(path), f"draw it: fab timeline --run {path.name}"])
+    hint = f"Run `fab timeline --run {path.name}` to draw it."
+    return Result(answer, [str(verdict), str(path), hint])
 
 
 def keep_history(
@@ -118,7 +122,7 @@ def _logs(folder: Path) -> dict[str, str]:
         files = [path for path in folder.iterdir() if path.suffix == ".log"]
         return {path.name: path.read_text(errors="replace") for path in files}
     except OSError as error:
-        raise UsageError(f"--logs {error.filename}: {error.strerror}") from None
+        raise UsageError(f"Cannot read --logs {error.filename}: {error.strerror}") from None
 
 
 def _operations(file: Path) -> list[Operation]:
@@ -126,9 +130,9 @@ def _operations(file: Path) -> list[Operation]:
     try:
         operations = read(read_text(file), str(file), strict=True)
     except OSError as error:
-        raise UsageError(f"{file}: {error.strerror}") from None
+        raise UsageError(f"Cannot read {file}: {error.strerror}") from None
     if not operations:
-        raise UsageError(f"{file} has no operation")
+        raise UsageError(f"{file} contains no operations.")
     return operations
 
 
@@ -169,7 +173,7 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
         *(
-            event("clients", "wait", f"{one.kind} {one.of} waits", one.began, one.ended)
+            event("clients", "wait", f"{one.kind} {one.of} waiting", one.began, one.ended)
             for one in waits
         ),
         *(event(one.process, "witness", str(one), one.began, one.ended) for one in witness),

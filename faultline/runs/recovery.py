@@ -86,14 +86,14 @@ def _faults(events: Sequence[Event], start: float) -> list[dict[str, Any]]:
 def line(recovery: Mapping[str, Any]) -> str:
     """Describe a recovery in one line."""
     if recovery["peak_ms"] <= LIMIT * recovery["before_ms"]:
-        return f"{recovery['text']}: latency as before, up to {recovery['peak_ms']:,.0f} ms"
+        return f"{recovery['text']}: latency stayed normal (peak {recovery['peak_ms']:,.0f} ms)"
     before, peak = (f"{recovery[key]:,.0f} ms" for key in ("before_ms", "peak_ms"))
     seconds = recovery["seconds"]
     after = (
-        "not recovered in this time"
+        "no recovery observed"
         if seconds is None
         else "recovered within a second"  # a row is a second
         if seconds < 1
         else f"recovered after {format_duration(seconds)}"
     )
-    return f"{recovery['text']}: latency up to {peak} ({before} before), {after}"
+    return f"{recovery['text']}: latency rose from {before} to {peak}, {after}"

@@ -12,6 +12,8 @@ from typing import Any
 SHOWN_DIGEST = 8
 #: Words longer than this, in characters, are shortened on screen, never in --json.
 SHOWN_WORD = 60
+#: The label for the empty word. It cannot be mistaken for a word, because words contain no spaces.
+EMPTY_WORD = "(empty word)"
 #: The maximum number of input patterns to list in a message.
 SHOWN_INPUTS = 10
 
@@ -89,6 +91,11 @@ def printable(word: str) -> str:
     # Escape unencodable characters now. Standard output would do it after the columns are aligned.
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     return text.encode(encoding, "backslashreplace").decode(encoding)
+
+
+def quote_word(word: str) -> str:
+    """Quote a word for use in a sentence."""
+    return repr(word) if word else EMPTY_WORD
 
 
 def columns(rows: Sequence[Sequence[str]], sides: str) -> list[str]:

@@ -24,13 +24,15 @@ SUCCESS = "_SUCCESS"
 def require_possible(output: Path) -> None:
     """Raise JobError if the output exists, or if its folder cannot be written."""
     if os.path.lexists(output):
-        raise JobError(f"--output {output}: exists; choose another, or remove it")
+        raise JobError(f"--output {output} already exists. Remove it or choose another path.")
     try:
         with acting_as_owner(output):
             output.parent.mkdir(parents=True, exist_ok=True)
             TemporaryDirectory(dir=output.parent.resolve()).cleanup()
     except OSError as error:
-        raise JobError(f"--output {output}: {output.parent}: {error.strerror}") from None
+        raise JobError(
+            f"Cannot create --output {output} in {output.parent}: {error.strerror}"
+        ) from None
 
 
 def fetch(folder: Path, output: Path, reduces: int) -> None:

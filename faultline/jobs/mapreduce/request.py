@@ -69,24 +69,27 @@ def request(
     """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
     if not inventory.job.shared_files:
         raise UsageError(
-            "--engine cluster: its hosts share no files, through which map and reduce tasks "
-            "exchange data; use another --engine"
+            "--engine cluster needs a shared file system to pass data from map tasks to reduce "
+            "tasks, but these hosts do not have one. Use a different --engine."
         )
     try:
         with tokenize.open(app) as file:
             source = file.read()
     except OSError as error:
-        raise UsageError(f"--app {app}: {error.strerror}") from None
+        raise UsageError(f"Cannot read --app {app}: {error.strerror}") from None
     except (SyntaxError, UnicodeDecodeError) as error:
-        raise UsageError(f"--app {app}: {error}; save it as UTF-8") from None
+        raise UsageError(f"--app {app} must be saved as UTF-8. Decoding failed: {error}") from None
     job_name = name or job_names.automatic("map-reduce")
     require_good_name(job_name)
     if not NAME.fullmatch(f"{job_name}-map"):
-        raise UsageError(f"--name {name}: at most 60 characters; its map tasks are job NAME-map")
+        raise UsageError(
+            f"--name {name} is too long. Use at most 60 characters, to leave room for the "
+            "'-map' suffix."
+        )
     if has_output_here(inventory, output):
         output = absolute(output)
     elif "://" not in output and not os.path.isabs(output):
-        raise UsageError(f"--output {output}: give an absolute path, that all hosts share")
+        raise UsageError(f"--output must be an absolute path shared by all hosts, got {output}.")
     tasks = Tasks(
         kind="map",
         app=str(Path(app)),
@@ -112,6 +115,7 @@ def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> 
         return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
     if "://" in output:
         raise UsageError(
-            "--folder is missing: name a folder that all hosts share, for intermediate files"
+            "--folder is required when the output is a URL. Specify a directory for intermediate "
+            "files that is shared by all hosts."
         )
     return f"{os.path.dirname(output)}/.{name}"

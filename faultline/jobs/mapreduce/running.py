@@ -29,6 +29,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.runs import recorded
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.reporting.exit_codes import FAILED, CommandError
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 from wc.jobs.tasks import Tasks
 
@@ -71,10 +72,10 @@ def run(
             job = submission.start(cluster, options, began)
             if job.attached and not app["known"]:
                 raise JobError(
-                    f"job {job.name} exists, but its files are gone; choose another --name, or "
-                    f"first run fab delete-job --job {job.name}"
+                    f"Job {job.name} already exists, but its intermediate files are gone. Choose "
+                    f"another --name, or run `fab delete-job --job {job.name}` first."
                 )
-            listener.say(f"job {job.name}: {tasks.kind} tasks of {tasks.app}")
+            listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
             with listener.live(progress_bar.reporter) as report:
                 progress = follow(cluster, job.spec, report, anew=not job.attached)
             _conclude(cluster, job, progress, listener)
@@ -104,8 +105,9 @@ def run(
                 output.fetch(folder, Path(request.tasks.output), tasks.reduces)
             except OSError as error:
                 raise JobError(
-                    f"--output {request.tasks.output}: {error}; all tasks are done: then run the "
-                    f"same command with --name {request.name} to get the output"
+                    f"All tasks finished, but --output {request.tasks.output} could not be "
+                    f"written: {sentence(error)} Fix the problem, then run the same command with "
+                    f"--name {request.name} to get the output."
                 ) from error
         ask(cluster, "clear-tasks", tasks)
     return {
@@ -140,7 +142,7 @@ def _cleanup_on_error(
             try:
                 ask(cluster, "clear-tasks", request.tasks)
             except HostError as problem:
-                error.add_note(f"{request.tasks.folder} is not removed: {problem}")
+                error.add_note(f"Could not remove {request.tasks.folder}: {problem}")
         raise
 
 
@@ -177,8 +179,8 @@ def _conclude(cluster: JobHosts, job: SubmittedJob, progress: Progress, listener
     try_to_record(cluster, job.spec, results, listener, recorded_data=data)
     if not progress.complete:
         raise IncompleteJobError(
-            f"job {job.name}: some tasks were given up, so there is no output; `fab logs --job "
-            f"{job.name}` shows what the app printed"
+            f"Job {job.name} produced no output because some tasks failed. Run "
+            f"`fab logs --job {job.name}` to see what the app printed."
         )
 
 

@@ -23,14 +23,14 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
     assert tasks  # noqa: S101 - narrows the type
     answer = {"verdict": UNKNOWN, "output": tasks.output, "parts": 0, "differences": []}
     if tasks.kind == "map":
-        reason = "it did map tasks only; verify the job of the reduce tasks, which has the output"
+        reason = "This job only ran the map tasks. Verify the corresponding reduce job instead."
         return {**answer, "reason": reason}
 
     def expect(host: Host) -> Answer:
         line: Answer = {}
         for line in cluster.stream(host, "expect-output", "--job", spec.name):
             if "done" in line:
-                report(f"repeating the tasks one by one: {line['done']} of {line['of']}")
+                report(f"rerunning tasks in a single process: {line['done']} of {line['of']}")
         return dict(line["digests"])
 
     try:

@@ -25,18 +25,18 @@ def option(
         return None
     variant = option_values.COMMIT.option("--commit", typed)
     if update:
-        raise UsageError("--commit: a job keeps what it was started with; leave it out of --update")
+        raise UsageError("--commit cannot be used with --update. It is fixed when the job starts.")
     if variant == DELTA:
         return variant
     if (mode := inventory.redis.replication) != "single":
         raise UsageError(
-            f'--commit {variant}: allowed with replication = "single" only, as counts that are not '
-            f'deltas cannot be merged; {inventory.path} has "{mode}"'
+            f'--commit {variant} requires replication = "single", but {inventory.path} uses '
+            f'"{mode}". Counts committed this way cannot be merged between replicas.'
         )
     if publish is not None:
         raise UsageError(
-            f"--publish {publish}: with --commit {variant} the sorted set is the only result, "
-            "so it has all words"
+            f"--publish {publish} cannot be used with --commit {variant}, which always publishes "
+            "every word."
         )
     return variant
 
@@ -46,7 +46,7 @@ def warning(spec: JobSpec) -> str:
     if spec.commit not in NOT_ATOMIC:
         return ""
     return (
-        f"job {spec.name}: --commit {spec.commit} is not atomic, and only for "
-        "comparison: a worker or Redis that dies between the increments of a split and its end "
-        "makes words count twice; fab verify finds that (docs/labs.md)"
+        f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant for "
+        "comparison. If a worker or Redis crashes during a commit, some words will be counted "
+        "twice. Run `fab verify` to check the counts (see docs/labs.md)."
     )

@@ -30,25 +30,31 @@ def job_request(
 ) -> JobRequest:
     """Return the request for a job. Raises UsageError."""
     if update and not name:
-        raise UsageError("--update: name the job whose files have changed, --name NAME")
+        raise UsageError("--update requires --name. Specify the job whose files have changed.")
     if update and (publish is not None or repair):
         option = "--repair" if publish is None else "--publish"
-        raise UsageError(
-            f"{option}: a job keeps what it was started with; leave it out of --update"
-        )
+        raise UsageError(f"{option} cannot be used with --update. It is fixed when the job starts.")
     repair = allowed.REPAIR.optional("--repair", repair, None)
     if not inputs and not name:
-        raise UsageError("--input is missing: name the files to count, --input '/path/*.txt'")
+        raise UsageError(
+            "--input is required. Specify the files to count, for example --input '/path/*.txt'."
+        )
     if local and abilities(inventory).is_local:
-        raise UsageError("--local: the hosts of this cluster are one machine, and share its files")
+        raise UsageError(
+            "--local cannot be used on this cluster, because all hosts run on one machine and see "
+            "the same files."
+        )
     if workers is not None and (local or not inventory.job.shared_files):
-        raise UsageError("--workers: each host counts its own files here, so all are needed")
+        raise UsageError(
+            "--workers cannot be used when each host counts its own files, because every host "
+            "needs workers."
+        )
     all_workers = inventory.workers.per_host * len(inventory.hosts)
     defaults = inventory.job
     if write_quorum is not None and inventory.redis.replication == "wait":
         raise UsageError(
-            '--write-quorum: not with replication = "wait", where [workers] write_quorum in the'
-            f" inventory ({inventory.workers.write_quorum}) holds for all jobs"
+            '--write-quorum cannot be used with replication = "wait". In this mode, all jobs use '
+            f"[workers] write_quorum from the inventory ({inventory.workers.write_quorum})."
         )
     return JobRequest(
         input=input_patterns.joined(inputs),

@@ -14,6 +14,7 @@ from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from provision.reporting.formats import plural
 from wc.core.files.links import without_secrets
 
 #: Timeout of a plan in seconds; a million files take one minute on a busy machine.
@@ -81,7 +82,9 @@ def _reporting(
             numbers = [a["files"] for a in results.values() if not isinstance(a, HostError)]
             counts = [count for count in numbers if count is not None]
             # Once a host has made its plan, it sends the list.
-            progress = f"{sum(counts):,} files so far" if counts else "the list is on its way"
+            progress = (
+                f"{plural(sum(counts), 'file')} so far" if counts else "receiving the file list"
+            )
             if (counts or reported) and not stop.is_set():
                 reported = True
                 report(f"planning: {progress}")

@@ -23,7 +23,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
-from provision.reporting.formats import format_inputs, plural
+from provision.reporting.formats import format_inputs, format_list, plural
 from wc.core.files.links import without_secrets
 from wc.jobs.spec import JobSpec
 
@@ -63,7 +63,7 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
     # An interrupted revision may be active on the origins of these files, and not on the others.
     if not any(retracted.values()) and len(_revisions(counted)) == 1:
-        raise JobError(f"job {spec.name} counts no file that matches {format_globs(pattern)}")
+        raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
     return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
 
 
@@ -76,8 +76,8 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
     _require_revisable(spec)
     if request.input and not input_patterns.is_same(request.input, spec.input):
         raise JobError(
-            f"job {spec.name} counts {format_globs(spec.input)}, not "
-            f"{format_globs(request.input)}; leave --input out to update it"
+            f"The input for job {spec.name} is {format_globs(spec.input)}, not "
+            f"{format_globs(request.input)}. Omit --input to update the job."
         )
     counted, retracted, added, changes = _compare(cluster, spec)
     return spec, _revise(cluster, spec, counted, retracted, added, changes)
@@ -109,8 +109,8 @@ def _compare(
         earlier := [host for host, answer in counted.items() if "replaced" not in answer]
     ):
         raise JobError(
-            f"stream {spec.name} stays as it is: {', '.join(earlier)} has an earlier version, "
-            "which cannot revise streams; run `fab provision`"
+            f"Cannot update stream {spec.name}, because the version of faultline on "
+            f"{format_list(earlier)} is too old. Run `fab provision` to upgrade it."
         )
     on_disk = plan(cluster, spec.input, spec.tokenizer, spec.shared, spec.errors, none_ok=True)
     on_disk = _belonging(spec, counted, on_disk)
@@ -204,8 +204,8 @@ def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answe
 def _require_revisable(spec: JobSpec) -> None:
     if spec.tasks:
         raise JobError(
-            f"job {spec.name} is a part of a map-reduce job, whose output is made once; run "
-            "fab map-reduce again for files that have changed"
+            f"Job {spec.name} is part of a map-reduce job, so its output cannot be updated. Run "
+            "`fab map-reduce` again if the input files have changed."
         )
 
 
@@ -251,9 +251,9 @@ def _require_deltas(spec: JobSpec, files: int) -> None:
     """Raise JobError if files are to be retracted from a job without deltas."""
     if files and not spec.has_deltas:
         raise JobError(
-            f"job {spec.name} stays as it is: {plural(files, 'file', 'files')} cannot be "
-            f"retracted, as --commit {spec.commit} keeps no split's counts by themselves; "
-            f"count it anew: {_recount_command(spec)} --commit {spec.commit}"
+            f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
+            f"--commit {spec.commit} does not keep per-split counts. The job was not changed. "
+            f"To recount from scratch, run `{_recount_command(spec)} --commit {spec.commit}`."
         )
 
 
@@ -274,9 +274,9 @@ def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[i
     )
     if lost:
         raise JobError(
-            f"job {spec.name} stays as it is: {lost} of the splits to be retracted are folded, "
-            "and every host that kept their counts was replaced since; count it anew: "
-            + _recount_command(spec)
+            f"Cannot retract {plural(lost, 'compacted split')} from job {spec.name}, because "
+            "every host that archived the per-split counts has since been replaced. The job was "
+            f"not changed. To recount from scratch, run `{_recount_command(spec)}`."
         )
 
 

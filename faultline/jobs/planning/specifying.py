@@ -73,8 +73,8 @@ def require_good_name(name: str) -> None:
     """Raise JobError unless a new job may have this name, or gets one because it is empty."""
     if name and not NAME.fullmatch(name):
         raise JobError(
-            f"job name {name!r}: use 1 to 64 letters, digits, '.', '_' or '-', beginning with a "
-            "letter or digit"
+            f"Invalid job name {name!r}. Use 1 to 64 letters, digits, '.', '_' or '-', starting "
+            "with a letter or digit."
         )
 
 
@@ -106,13 +106,13 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
         spec.tasks
         and spec.tasks == replace(request.tasks, maps=request.tasks.maps or spec.tasks.maps)
     ):
-        differences.append("another app, or other options of map-reduce")
+        differences.append("the app or its map-reduce options")
     if differences:
         name = spec.name
-        remedy = f"delete it: fab delete-job --job {name}" if request.tasks else "--replace it"
+        remedy = f"run `fab delete-job --job {name}` first" if request.tasks else "add --replace"
         raise JobError(
-            f"job {name!r} exists with other options ({', '.join(differences)}); "
-            f"choose another --name, or {remedy}"
+            f"Job {name!r} already exists with different settings ({', '.join(differences)}). "
+            f"Choose another --name, or {remedy}."
         )
 
 

@@ -67,8 +67,8 @@ def start(
             results_or_raise(results)
         return SubmittedJob(spec, attached=True)  # one host that answers is enough
     if not request.input:
-        unknown = f"there is no job {request.name!r} to attach to; " if request.name else ""
-        raise JobError(f"{unknown}name the files to count: --input '/path/*.txt'")
+        unknown = f"There is no job {request.name!r} to attach to. " if request.name else ""
+        raise JobError(f"{unknown}Specify the files to count, for example --input '/path/*.txt'.")
     shares = files_by_origin(cluster, request, report)
     if (files := sum(map(len, shares.values()))) >= MANY_FILES:
         report(f"sending the list of {files:,} files to the hosts")
@@ -134,7 +134,7 @@ def files_by_origin(
             return {name: rows[index :: len(origins)] for index, name in enumerate(origins)}
         return assign_files(rows, origins)
     if not any(listings.values()):
-        raise JobError(f"no file matches {input_patterns.format_globs(request.input)} on any host")
+        raise JobError(f"No files match {input_patterns.format_globs(request.input)} on any host.")
     return listings
 
 

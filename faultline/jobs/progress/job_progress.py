@@ -186,7 +186,7 @@ def follow(
     finally:
         stop.set()
     if progress.deleted:
-        raise JobDeleted(f"job {spec.name}: it was deleted (fab delete-job or cancel-job)")
+        raise JobDeleted(f"Job {spec.name} was deleted by `fab delete-job` or `fab cancel-job`.")
     progress.state = None
     progress.seconds = time.monotonic() - started
     report(progress)

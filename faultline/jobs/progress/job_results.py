@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypedDict
 from faultline.jobs.progress.job_progress import Progress
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import Answer
-from provision.reporting.formats import format_duration, format_size, plural
+from provision.reporting.formats import format_duration, format_list, format_size, plural
 from wc.core.records import JobFacts
 
 if TYPE_CHECKING:  # slow to import, and `status` does without
@@ -107,7 +107,7 @@ def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
             ("speculations", "speculative copy of a straggler", "speculative copies of stragglers"),
             ("duplicates", "duplicate discarded", "duplicates discarded"),
             ("failures", "failure", "failures"),
-            ("recounted", "lost split counted again", "lost splits counted again"),
+            ("recounted", "lost split recounted", "lost splits recounted"),
             ("copied", "split copied between replicas", "splits copied between replicas"),
         )
         if numbers.get(key)
@@ -126,12 +126,12 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     state = "incomplete" if dead or shed else "ended early" if unsent else "complete"
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
-        counted += f" and the files of {', '.join(unknown)}"
+        counted += f" (plus the files assigned to {format_list(unknown)})"
     if spec.stream:  # its schedule, not the workers, decided how long it took
         lines = [f"job {spec.name}: {state}, {counted}"]
     elif totals["revised"]:
-        took = f"its last update took {format_duration(totals['seconds'])}"
-        lines = [f"job {spec.name}: {state}, {counted}; {took}"]
+        took = f"last update took {format_duration(totals['seconds'])}"
+        lines = [f"job {spec.name}: {state}, {counted} ({took})"]
     else:
         rate = _rate(totals["bytes"], totals["seconds"])
         took = f"in {format_duration(totals['seconds'])} ({rate})"
@@ -139,17 +139,19 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
         if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
             rate = _rate(totals["bytes"], totals["counted"])
             took = format_duration(totals["counted"])
-            lines.append(f"counted after {took} ({rate}); the rest was publishing")
+            lines.append(
+                f"Counting took {took} ({rate}). The rest of the time was spent publishing."
+            )
     if later := totals["later"]:
         last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(later.values())))
         lines.append(
-            f"published again on {', '.join(later)}, last at {last}: "
-            "after a fault or a retry, or on a new host"
+            f"The results were republished on {format_list(later)}, most recently at {last}. "
+            "This happens after a fault or a retry, or when a host is added."
         )
     if (extent := totals["published"]) and extent["words"] < extent["distinct"]:
         lines.append(
-            f"the sorted set has the {extent['words']:,} most frequent of "
-            f"{extent['distinct']:,} words; `fab count --words` gives any other"
+            f"The sorted set contains the top {extent['words']:,} of {extent['distinct']:,} "
+            "words. Use `fab count --words` to look up any other word."
         )
     if incidents := events(totals["stats"], totals["losses"]):
         lines.append(incidents)
@@ -158,16 +160,16 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     if progress.away:
         was, its = ("was", "its") if len(progress.away) == 1 else ("were", "their")
         lines.append(
-            f"{', '.join(progress.away)} {was} away: other hosts counted {its} splits; "
-            "a host that returns gets all results"
+            f"{format_list(progress.away)} {was} unavailable, so other hosts counted {its} "
+            "splits. Hosts receive the full results when they come back."
         )
     return lines + dead
 
 
 def uncounted_lines(shed: int, unsent: int) -> list[str]:
     """Tell how many files a stream has dropped, and how many it was too short to send."""
-    told = ((shed, "shed, and not counted"), (unsent, "not sent before the end"))
-    return [f"{plural(n, 'file was', 'files were')} {what}" for n, what in told if n]
+    totals = ((shed, "shed and not counted"), (unsent, "not sent before the stream ended"))
+    return [f"{plural(n, 'file was', 'files were')} {what}." for n, what in totals if n]
 
 
 def dead_lines(progress: Progress) -> list[str]:
@@ -178,9 +180,9 @@ def dead_lines(progress: Progress) -> list[str]:
         return []
     more = len(dead) - SHOWN_DEAD
     return [
-        f"{plural(len(dead), 'split was', 'splits were')} given up:",
+        f"{plural(len(dead), 'split')} failed:",
         *(f"  {dot}: {why['error']}" for dot, why in sorted(dead.items())[:SHOWN_DEAD]),
-        *([f"  and {more} more (fab status --json has them all)"] if more > 0 else []),
+        *([f"  and {more} more (see `fab status --json`)"] if more > 0 else []),
     ]
 
 
@@ -192,19 +194,20 @@ def revision_line(name: str, changes: Revision) -> str:
     """Describe a revision of a job's files, in one line."""
     files = _changed_files(changes)
     if not files:
-        return f"job {name}: no file is new, changed or deleted"
+        return f"job {name}: no new, changed or deleted files"
     return (
-        f"job {name}: {files}: {plural(changes.counted, 'split')} to count, "
-        f"{plural(changes.retracted_splits, 'split')} to retract"
+        f"job {name}: {files} ({plural(changes.counted, 'split')} to count, "
+        f"{plural(changes.retracted_splits, 'split')} to retract)"
     )
 
 
 def outdated_line(name: str, changes: Revision) -> str:
     """Return the warning that a job's files have changed since they were counted."""
+    verb = "is" if changes.is_certain else "may be"
     return (
-        f"job {name}: {'out of date: ' if changes.is_certain else ''}{_changed_files(changes)}. "
-        f"`fab start-job --name {name} --update` counts what changed; "
-        "with --replace, start-job deletes this job and counts all files anew"
+        f"Job {name} {verb} out of date ({_changed_files(changes)}). Run "
+        f"`fab start-job --name {name} --update` to count only the changes, or add --replace to "
+        "delete the job and recount from scratch."
     )
 
 
@@ -214,7 +217,7 @@ def _changed_files(changes: Revision) -> str:
         for count, singular, several in (
             (changes.new, "new file", "new files"),
             (changes.changed, "changed file", "changed files"),
-            (changes.maybe_changed, "perhaps changed file", "perhaps changed files"),
+            (changes.maybe_changed, "possibly changed file", "possibly changed files"),
             (changes.deleted, "deleted file", "deleted files"),
             (changes.retracted, "retracted file", "retracted files"),
         )

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from typing import TextIO
 
 from faultline.jobs.progress.job_progress import Progress
+from faultline.jobs.state.job_state import format_wait
 from provision.reporting.formats import format_duration, format_size, plural
 from provision.reporting.output import with_program_name
 
@@ -30,11 +31,11 @@ def line(progress: Progress) -> str:
     if left > 0 and not state and progress.phase in ("enqueueing", "counting"):
         parts.append(f"about {format_duration(left)} left")
     if state and state.waits_for:
-        parts.append(f"waits for {'; '.join(state.waits_for)}")
+        parts.append(state.waiting)
     else:
-        parts += [f"{host} does not answer ({reason})" for host, reason in progress.errors.items()]
+        parts += [f"{host} is unreachable: {reason}" for host, reason in progress.errors.items()]
         parts += [f"{subject}: {reason}" for subject, reason in progress.wait_reasons.items()]
-    return with_program_name(", ".join(parts))
+    return with_program_name(", ".join(part.removesuffix(".") for part in parts))
 
 
 def repair_notice(progress: Progress) -> str:
@@ -42,7 +43,7 @@ def repair_notice(progress: Progress) -> str:
     state = progress.state
     if state is None or not state.needs_repair:
         return ""
-    return with_program_name(f"waits for {state.waits_for[0]}")
+    return with_program_name(format_wait(state.waits_for[0]))
 
 
 class Lines:

@@ -48,7 +48,7 @@ def try_to_record(
         reason = (
             str(error) if isinstance(error, CommandError) else f"{type(error).__name__}: {error}"
         )
-        listener.warn(f"warning: run not recorded: {reason}")
+        listener.warn(f"warning: The run was not recorded. {reason}")
         return None
 
 
@@ -127,7 +127,7 @@ def note_verdict(
         if run := runs.latest_of(inventory.cluster.name, job.__eq__):
             runs.write(run.name, {VERDICT: json.dumps({"at": time.time(), **answer}, indent=1)})
     except RunError as error:
-        listener.warn(f"warning: verdict not recorded: {error}")
+        listener.warn(f"warning: The verdict was not recorded. {error}")
 
 
 def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:

@@ -104,11 +104,11 @@ def lines(workers: Sequence[Worker]) -> list[str]:
             f"{worker['host']} {worker['name']}",
             "?" if worker["splits"] is None else f"{worker['splits']:,}",
             "-" if worker["speed"] is None else f"{format_size(worker['speed'])}/s",
-            "-" if worker["cpu"] is None else f"{worker['cpu']:.0f} %",
+            "-" if worker["cpu"] is None else f"{worker['cpu']:.0f}%",
             "-" if worker["memory"] is None else f"{worker['memory'] / 1e6:.0f} MB",
             "; ".join(worker["faults"]),
         )
         for worker in workers
     ]
-    heading = ("worker", "splits", "counts at", "CPU", "memory", "fault")
+    heading = ("worker", "splits", "throughput", "CPU", "memory", "fault")
     return columns([heading, *rows], "<>>>><") if rows else []

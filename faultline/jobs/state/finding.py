@@ -52,8 +52,8 @@ def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
     hosts = cluster.origins(spec)
     if removed := set(spec.origins) - {host.name for host in hosts}:
         raise JobError(
-            f"job {spec.name} has files of {', '.join(sorted(removed))}, not in the inventory: "
-            "put the host back, or count all files anew: "
-            f"fab start-job --replace --name {spec.name} --input ..."
+            f"Job {spec.name} depends on hosts that are no longer in the inventory "
+            f"({', '.join(sorted(removed))}). Add them back, or recount from scratch with "
+            f"`fab start-job --replace --name {spec.name} --input ...`."
         )
     return hosts

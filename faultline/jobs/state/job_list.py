@@ -95,10 +95,13 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
     state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
     if not running and state not in ENDED:
         raise JobError(
-            f"job {name} has not ended ({state}); fab cancel-job --job {name} ends and deletes it"
+            f"Job {name} is still {state}. Run `fab cancel-job --job {name}` to stop and delete it."
         )
     if running and state in ENDED:
-        raise JobError(f"job {name} has ended ({state}); fab delete-job --job {name} deletes it")
+        raise JobError(
+            f"Job {name} has already finished ({state}). Run `fab delete-job --job {name}` to "
+            "delete it."
+        )
 
 
 def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:

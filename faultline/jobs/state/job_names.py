@@ -17,6 +17,7 @@ from itertools import count
 
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import format_list
 
 #: Maximum number of names in a message.
 SHOWN = 5
@@ -78,16 +79,18 @@ def is_named(job: str, name: str) -> bool:
 
 def not_found_message(name: str, names: Names) -> str:
     """Return the error message for an unknown job, with similar names."""
-    start = "start one: fab start-job --input '/path/*.txt'"
+    start = "Start a job with `fab start-job --input '/path/*.txt'`."
     where = "on this cluster"
     if names.unreachable:
-        where = f"on the hosts that answer, all but {', '.join(names.unreachable)}"
+        where = f"on the reachable hosts ({format_list(names.unreachable)} did not respond)"
     if not name:
-        return f"no job {where} yet; {start}"
-    text = f"no job {name!r} {where}{' (it was deleted)' * (name in names.deleted)}"
+        return f"There are no jobs {where}. {start}"
+    text = f"There is no job {name!r} {where}."
+    if name in names.deleted:
+        text += " It was deleted."
     similar = difflib.get_close_matches(name, names.jobs, SHOWN)
     similar += [job for job in reversed(names.jobs) if name in job and job not in similar]
     if similar:
-        return f"{text}; did you mean {' or '.join(similar[:SHOWN])}?"
+        return f"{text} Did you mean {format_list(similar[:SHOWN], 'or')}?"
     latest = ", ".join(names.jobs[: -SHOWN - 1 : -1])
-    return f"{text}; " + (f"the latest are {latest}" if latest else start)
+    return f"{text} Recent jobs: {latest}." if latest else f"{text} {start}"

@@ -14,7 +14,7 @@ from typing import Any, TypedDict
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
 
 #: In the order in which a job passes them; it ends in one of the last two.
@@ -80,8 +80,8 @@ class JobState:
 
     @property
     def waiting(self) -> str:
-        """`, waits for ...`, to append to the state in a sentence; "" once the job has ended."""
-        return f", waits for {'; '.join(self.waits_for)}" if self.waits_for else ""
+        """All pending steps on one line, or an empty string if the job has finished."""
+        return "; ".join(format_wait(step).removesuffix(".") for step in self.waits_for)
 
     def figures(self) -> StateFigures:
         return {
@@ -102,6 +102,13 @@ class JobState:
     @property
     def applied(self) -> int:
         return sum(origin["applied"] for origin in self.origins.values())
+
+
+def format_wait(step: str) -> str:
+    """Format one of a job's pending steps for display."""
+    if step == STREAM_END:
+        return "waiting for the stream to end (run `fab end-stream` to end it now)"
+    return f"waiting for {step}"
 
 
 def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
@@ -174,7 +181,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
             state = phase
             reasons = [
                 *pending,
-                *(f"{host} to answer ({reason})" for host, reason in silent.items()),
+                *(f"{host} to respond: {reason}" for host, reason in silent.items()),
             ]
             reasons += _refusals(answers, jobs, silent)
             break
@@ -200,12 +207,14 @@ def _manual_steps(
 ) -> list[str]:
     """Return what only a typed read repair will do."""
     if text := drift.missing_text(missing):
-        return [f"fab read-repair: {text}"]
+        return [f"`fab read-repair`: {text}"]
     if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
-        return ["fab read-repair: the replicas differ"]
-    gone = ", ".join(silent)
-    if gone and state in STATES[:2] and any(job.get("shared") for job in jobs.values()):
-        return [f"{gone} to return, or fab read-repair to have its splits adopted"]
+        return ["`fab read-repair`: the replicas differ"]
+    if silent and state in STATES[:2] and any(job.get("shared") for job in jobs.values()):
+        its = "its" if len(silent) == 1 else "their"
+        return [
+            f"{format_list(silent)} to return (or run `fab read-repair` to reassign {its} splits)"
+        ]
     return []
 
 
@@ -221,7 +230,9 @@ def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, st
         kind, _, name = subject.partition(" ")
         reason = by_host[name if name in hosts else hosts[0]][subject]
         is_local = name in hosts or kind not in ("replica", "origin")
-        merged[subject] = reason if is_local else f"{reason}, as seen from {', '.join(hosts)}"
+        if not is_local:
+            reason = f"{reason.removesuffix('.')} (as seen from {', '.join(hosts)})"
+        merged[subject] = reason
     return {
         subject: reason
         for subject, reason in merged.items()
@@ -242,8 +253,8 @@ def _refusals(
     reported = {f"replica {host}" for host in silent.keys() | refusing.keys()}
     troubles = merge_wait_reasons({host: job.get("troubles", {}) for host, job in jobs.items()})
     return [
-        *(f"{host} to take writes ({why})" for host, why in refusing.items()),
-        *(f"{name} to go on ({why})" for name, why in troubles.items() if name not in reported),
+        *(f"{host} to accept writes: {why}" for host, why in refusing.items()),
+        *(f"{name}: {why}" for name, why in troubles.items() if name not in reported),
     ]
 
 
@@ -273,7 +284,7 @@ def _not_enqueued(best: dict[str, OriginFacts]) -> list[str]:
     return [
         f"{name} to enqueue all its splits"
         if origin["total"] is None
-        else f"{name} to begin with the last change of the job's files"
+        else f"{name} to pick up the latest changes to the job's files"
         for name, origin in best.items()
         if origin["total"] is None or origin.get("revision", newest) < newest
     ]
@@ -281,7 +292,7 @@ def _not_enqueued(best: dict[str, OriginFacts]) -> list[str]:
 
 def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
     return [
-        f"{plural(origin['total'] - _settled(origin), 'split')} of {name} to be counted"
+        f"{plural(origin['total'] - _settled(origin), 'split')} from {name} to be counted"
         for name, origin in best.items()
         if origin["total"] is not None and origin["total"] > _settled(origin)
     ]
@@ -291,7 +302,7 @@ def _not_equal(
     jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
 ) -> list[str]:
     """Return what each replica lacks that others have, each as a pending step."""
-    reasons = [f"{host} to hear of the job" for host in unaware]
+    reasons = [f"{host} to receive the job" for host in unaware]
     left_out = {h for job in jobs.values() for h in (job.get("outcome") or {}).get("away", ())}
     for host, job in jobs.items():
         lacks = [
@@ -300,16 +311,14 @@ def _not_equal(
             for text in _lacks(name, origin, best[name])
         ]
         if lacks:
-            without = "; the others ended the job without it" if host in left_out else ""
-            reasons.append(f"{host} to get {', '.join(lacks)}{without}")
+            without = " (the other hosts finished without it)" if host in left_out else ""
+            reasons.append(f"{host} to receive {format_list(lacks)}{without}")
     if not reasons and len({job["digest"] for job in jobs.values()}) > 1:
         disputed = [name for name in best if len({_digest(job, name) for job in jobs.values()}) > 1]
         subject = (
-            f"the counts of {', '.join(disputed)}'s splits"
-            if disputed
-            else "which splits they have"
+            f"the counts from {format_list(disputed)}" if disputed else "which splits they have"
         )
-        reasons.append(f"{', '.join(jobs)} to agree on {subject} (fab read-repair says what to do)")
+        reasons.append(f"{format_list(jobs)} to agree on {subject} (see `fab read-repair`)")
     return reasons
 
 
@@ -328,13 +337,13 @@ def _lacks(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
     if retractions > 0:
         lacks.append(plural(retractions, "retraction"))
     if origin["total"] != best["total"]:
-        lacks.append("the number of splits")
-    return [f"{part} of {name}" for part in lacks]
+        lacks.append("the total split count")
+    return [f"{part} from {name}" for part in lacks]
 
 
 def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:
     return [
-        f"the driver of {host} to end the job" if job["published"] else f"{host} to publish"
+        f"the driver on {host} to finish the job" if job["published"] else f"{host} to publish"
         for host, job in jobs.items()
         if not job["published"] or (host in job["origins"] and not job.get("outcome"))
     ]

@@ -25,7 +25,7 @@ from faultline.jobs.stream.view import in_ms
 from faultline.runs import recorded
 from faultline.runs.seconds import Row
 from faultline.wc_client.hosts import JobHosts
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener
 
 #: Seconds of a trial; the first rate, files per second; the ratio of the gap's ends at which the
@@ -51,7 +51,7 @@ def find(
     def keeps_up(rate: float) -> bool:
         trials.append(trial := _try(cluster, request, rate))
         latency = in_ms(trial["p99_ms"])
-        how = f"kept up, p99 {latency}" if trial["kept_up"] else f"too much: {trial['why']}"
+        how = f"kept up, p99 {latency}" if trial["kept_up"] else f"fell behind ({trial['why']})"
         listener.say(f"{rate:,.0f} files/s: {how}")
         return trial["kept_up"]
 
@@ -81,17 +81,17 @@ def _try(cluster: JobHosts, request: JobRequest, rate: float) -> Trial:
     errors = [why["error"] for end in progress.outcomes.values() for why in end["dead"].values()]
     if errors:
         splits = plural(len(errors), "split")
-        raise JobError(f"--rate max: {splits} cannot be counted, such as {errors[0]}")
+        raise JobError(f"Cannot measure --rate max because {splits} failed. {errors[0]}")
     figures = summary.figures(spec, progress, run_data)
     end = (spec.stream or stream).schedule.begins + TRIAL_SECONDS
     lag = sum(_in_flight(rows, end) for rows in run_data.rows.values())
     reason = ""
     if figures["unmeasured"]:
-        reason = f"{', '.join(figures['unmeasured'])} did not answer"
+        reason = f"{format_list(figures['unmeasured'])} did not respond"
     elif figures["waited"]:
-        reason = f"injection was held back for {figures['waited']:.1f} s"
+        reason = f"sending was blocked for {figures['waited']:.1f} s"
     elif lag > LAG_SECONDS * rate:
-        reason = f"{lag:,} files were in flight at the end"
+        reason = f"{plural(lag, 'file was', 'files were')} still in flight at the end"
     return {
         "rate": rate,
         "kept_up": not reason,

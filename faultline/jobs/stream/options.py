@@ -49,35 +49,35 @@ def stream_options(
     if watch:
         if (rate, ramp, batch) != (None, None, None) or loop or poisson:
             raise UsageError(
-                "--watch: files are sent when they come, so leave out --rate, --ramp, --loop, "
-                "--poisson and --batch"
+                "--watch sends files as they arrive, so it cannot be used with --rate, --ramp, "
+                "--loop, --poisson or --batch."
             )
         if policy == "shed":
-            raise UsageError("--policy shed: not with --watch, whose files all count")
+            raise UsageError("--policy shed cannot be used with --watch, which counts every file.")
         if "://" in (watch := os.fspath(watch).removeprefix(FILE)):
-            raise UsageError(f"--watch {watch}: allowed is a folder of the hosts, not a store")
+            raise UsageError(f"--watch must be a directory on the hosts, got the URL {watch}.")
         rate = "1"  # not used
     if (rate is None) == (ramp is None):
         raise UsageError(
-            "say how many files a second, by one of --rate 20, --rate max and --ramp 20:200:60 "
-            "(from 20 to 200 within 60 s)"
+            "Specify the number of files per second with either --rate or --ramp. For example, "
+            "use --rate 20, --rate max, or --ramp 20:200:60 (from 20 to 200 over 60 s)."
         )
     first = last = seconds = 0.0
     if ramp is not None:
         parts = ramp.split(":")
         if len(parts) != 3:
-            raise UsageError(f"--ramp {ramp!r}: allowed is FROM:TO:SECONDS, such as 20:200:60")
+            raise UsageError(f"--ramp must be FROM:TO:SECONDS, such as 20:200:60, got {ramp!r}.")
         first, last = (RATE.option("--ramp", part) for part in parts[:2])
         seconds = DURATION.option("--ramp", parts[2])
     else:
         first = RATE.or_word("max", 1.0).option("--rate", rate)
     if seed is not None and not poisson:
-        raise UsageError("--seed: it is for --poisson, else nothing is left to chance")
+        raise UsageError("--seed requires --poisson. Without it, the schedule is not random.")
     length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
     if max(first, last) * length > MOST_INPUTS:
         raise UsageError(
-            f"{max(first, last) * length:,.0f} files at most: a stream may have {MOST_INPUTS:,}; "
-            "choose a lower rate, or a shorter --duration"
+            f"This stream would send up to {max(first, last) * length:,.0f} files, but the limit "
+            f"is {MOST_INPUTS:,}. Choose a lower rate or a shorter --duration."
         )
     schedule = Schedule(
         begins=0.0,
@@ -110,8 +110,8 @@ def as_stream(inventory: Inventory, request: JobRequest, stream: Stream) -> JobR
     workers = inventory.workers
     if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
         raise UsageError(
-            f"--policy scale: {inventory.path} allows no more workers than run always; set "
-            f"[workers] max_per_host above {workers.per_host}, and run fab provision"
+            f"--policy scale needs spare workers. Set [workers] max_per_host above "
+            f"{workers.per_host} in {inventory.path} and run `fab provision`."
         )
     if request.tokenizer != "tweets-csv":
         return dataclasses.replace(request, stream=stream)

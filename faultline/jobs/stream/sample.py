@@ -57,11 +57,11 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
 
 def lines(spec: JobSpec) -> list[str]:
     """Say what has begun, and what to type next."""
-    manual = ["its repair is manual: replicas that drift apart wait for fab read-repair"]
+    manual = ["Automatic repair is off for this job. Run `fab read-repair` if replicas diverge."]
     return [
-        f"job {spec.name}: started, for {SECONDS} s",
-        f"it counts a sample text, Python's language reference, at {RATE} files a second",
+        f"job {spec.name}: started, will run for {SECONDS} s",
+        f"Counting sample text (the Python language reference) at {RATE} files per second.",
         *(manual if spec.manual_repair else []),
-        "your own files: fab start-job --input '/path/*.txt', or [job] input",
-        "next: fab slow-worker --cpu 50; to follow the job: fab start-job",
+        "To count your own files, add --input '/path/*.txt' or set [job] input.",
+        "Next, try `fab slow-worker --cpu 50`, or run `fab start-job` to follow the job.",
     ]

@@ -51,8 +51,8 @@ def _require_free(cluster: JobHosts, name: str) -> None:
     require_good_name(name)
     if existing := finding.find(cluster, name):
         raise JobError(
-            f"job {existing.name!r} exists; choose another --name, or delete that job: "
-            f"fab delete-job --job {existing.name}"
+            f"Job {existing.name!r} already exists. Choose another --name, or run "
+            f"`fab delete-job --job {existing.name}` first."
         )
 
 

@@ -13,7 +13,7 @@ from faultline.runs import recovery
 from faultline.runs.recorded import RunData
 from faultline.runs.seconds import PARTS, PERCENTILES, Row, merged, percentile, seconds
 from faultline.wc_client import drift
-from provision.reporting.formats import format_duration, plural
+from provision.reporting.formats import format_duration, format_list, plural
 from wc.jobs.spec import JobSpec
 
 
@@ -119,16 +119,18 @@ def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
     rows = [
         f"stream {name}: {state}, {files} at {rate}, counted in {took}",
         "latency " + ", ".join(f"{p} {in_ms(latency[f'{p}_ms'])}" for p in PERCENTILES),
-        "p99 of " + ", ".join(f"{part} {in_ms(latency[f'{part}_p99_ms'])}" for part in PARTS),
+        "p99 by stage: " + ", ".join(f"{p} {in_ms(latency[f'{p}_p99_ms'])}" for p in PARTS),
     ]
-    rows += [f"without the figures of {host} ({why})" for host, why in result["missing"].items()]
+    rows += [f"No measurements from {host}: {why}" for host, why in result["missing"].items()]
     if result["waited"] >= 0.1:
-        held = format_duration(result["waited"])
-        rows.append(f"injection was held back for {held}: too much in flight, or a Redis away")
+        rows.append(
+            f"Sending was blocked for {format_duration(result['waited'])} because too many files "
+            "were in flight or Redis was unavailable."
+        )
     rows += uncounted_lines(result["shed"], result["unsent"])
     if result["unmeasured"]:
-        hosts = ", ".join(result["unmeasured"])
-        rows.append(f"without the files that {hosts} sent: no answer with their measurements")
+        hosts = format_list(result["unmeasured"])
+        rows.append(f"These figures exclude the files sent by {hosts}, which did not respond.")
     if incidents := events(result["stats"], result["losses"]):
         rows.append(incidents)
     rows += drift.repair_texts(drift.repairs(progress.outcomes))

@@ -82,11 +82,11 @@ class StreamView:
         schedule = self._stream.schedule
         passed = time.time() - schedule.begins
         if passed < 0:
-            return "begins in a moment"
+            return "starting"
         if not schedule.seconds:
             return f"{passed:.0f} s"
         if passed > schedule.seconds:
-            return "all is sent"
+            return "all files sent"
         return f"{passed:.0f} s of {schedule.seconds:g} s"
 
     def line(self) -> str:
@@ -97,7 +97,7 @@ class StreamView:
             parts.append(f"{now['shed']:,.0f}/s shed")
         parts.append(f"{now['lag']:,} in flight")
         parts += [f"{name} {in_ms(now[name])}" for name in ("p50", "p99", "max")]
-        parts += [f"waits: {now['waits']}"] if now["waits"] else []
+        parts += [f"blocked on {now['waits'].removesuffix('.')}"] if now["waits"] else []
         parts += filter(None, [self._notice])
         return f"{self._progress()}: {', '.join(parts)}"
 
@@ -110,13 +110,13 @@ class StreamView:
         rows = [
             f"{self._name}: {self._progress()}",
             f"rate      in {now['in']:,.0f}/s   out {now['out']:,.0f}/s{shed}",
-            f"lag       {plural(now['lag'], 'file')} in flight, the oldest {now['oldest']:.2f} s",
+            f"lag       {plural(now['lag'], 'file')} in flight, oldest {now['oldest']:.2f} s",
             f"latency   {latency}",
-            f"pressure  {name}: injection is held back for {now['pressure']:.0%} of the time",
+            f"pressure  {name} (sending blocked {now['pressure']:.0%} of the time)",
             f"cluster   {plural(now['workers'], 'worker')}, Redis {format_size(now['memory'])}",
         ]
         if now["waits"]:
-            rows.append(f"waits     {now['waits']}")
+            rows.append(f"blocked   {now['waits']}")
         rows += filter(None, [self._notice])
         for host, fault in self.faults[:SHOWN_FAULTS]:
             target = "" if fault["target"] == fault["id"] else f" {fault['target']}"

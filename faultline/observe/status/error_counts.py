@@ -40,8 +40,8 @@ def error_lines(status: Mapping[str, Any]) -> list[str]:
         for name, replica in status["replicas"].items()
     }
     return [
-        f"replica {replica}{' works again' if works.get(replica) else ''}:"
-        f" {plural(error['count'], 'call')} failed with {kind}, the last"
+        f"replica {replica}{' (recovered)' if works.get(replica) else ''}:"
+        f" {plural(error['count'], 'call')} failed with {kind}. Last error,"
         f" {error['seconds_ago']:.0f} s ago: {error['text']}"
         for replica, kinds in sorted(status["errors"].items())
         for kind, error in sorted(kinds.items())

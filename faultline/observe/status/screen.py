@@ -12,10 +12,11 @@ from rich.text import Text
 
 from faultline.jobs.progress import workers
 from faultline.jobs.progress.job_results import events
+from faultline.jobs.state.job_state import format_wait
 from faultline.observe.status import tables
 from faultline.observe.status.gathering import Status
 from faultline.wc_client.drift import repair_texts
-from provision.reporting.formats import columns, format_size, short_digest
+from provision.reporting.formats import columns, format_size, format_times, short_digest
 from provision.reporting.output import with_program_name
 
 #: Maximum number of reasons to wait on the screen.
@@ -32,7 +33,9 @@ def render(status: Status, height: int = 24) -> RenderableType:
         sizes[sizes.index(max(sizes))] -= 1
     gaps, screen = min(3, len(parts) - 1, room - sum(sizes)), []
     for number, (lines, size) in enumerate(zip(parts, sizes, strict=True)):
-        screen += _first(lines, size) + [Text()] * (number < gaps)
+        screen += _first(lines, size)
+        if number < gaps:
+            screen.append(Text())
     for line in screen:
         line.no_wrap, line.overflow = True, "ellipsis"
     return Group(*screen)
@@ -45,7 +48,7 @@ def _line(text: str, style: str = "") -> Text:
 def _first(lines: list[Text], size: int) -> list[Text]:
     if len(lines) <= size:
         return lines
-    more = f"  and {len(lines) - size + 1} more: fab status --all"
+    more = f"  and {len(lines) - size + 1} more (see `fab status --all`)"
     return [*lines[: size - 1], _line(more, "dim")]
 
 
@@ -54,8 +57,8 @@ def _job(status: Status) -> list[Text]:
     if status.get("planning"):
         lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
     if job := status["job"]:
-        lines += _first([_line(f"  waits for {why}") for why in job["waits_for"]], SHOWN_REASONS)
-        dead = [f"given up: {dot}: {why['error']}" for dot, why in job["dead"].items()]
+        lines += _first([_line(f"  {format_wait(s)}") for s in job["waits_for"]], SHOWN_REASONS)
+        dead = [f"split {dot} failed: {why['error']}" for dot, why in job["dead"].items()]
         lines += _first([_line(f"  {text}", "red") for text in dead], 2)
         past = [
             "; ".join(repair_texts(job.get("repairs", ()))),
@@ -73,11 +76,11 @@ def _replicas(status: Status) -> list[Text]:
             digest = short_digest(replica["digest"])
             memory = format_size((replica["redis"] or {}).get("memory", 0))
             figures = [f"{replica['applied']:,}", tables.missing(replica), digest, memory]
-        kind = "refuses" if replica["reachable"] else "no answer"
-        rows.append([name, *figures, problem and f"{kind}: {problem}"])
+        kind = "error" if replica["reachable"] else "unreachable"
+        rows.append([name, *figures, f"{kind}: {problem}" if problem else ""])
         styles.append("red" if problem else "yellow" if replica.get("missing") else "")
     lines = list(map(_line, columns(rows, "<>><><"), styles)) if status["replicas"] else []
-    if servers := [f"{server['host']} {server['role']}" for server in status["servers"]]:
+    if servers := [f"{server['host']} {tables.role_label(server)}" for server in status["servers"]]:
         lines.append(_line(f"servers: {', '.join(servers)}"))
     return lines + tables.raft_lines(status)
 
@@ -92,20 +95,20 @@ def _faults(status: Status) -> list[Text]:
     """Return a line for each fault. A partition, which several hosts have, takes one."""
     rows: dict[str, tuple[str, list[str]]] = {}
     for fault in status["faults"]:
-        left = "left over" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
+        left = "stale" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
         target, text = f"{fault['host']} {fault['target']}", fault["text"]
         if fault["target"] == fault.get("id"):
             target, text = fault["id"], f"{fault['host']}: {text}"
-        rows.setdefault(fault.get("id", target), (f"{target}, {left}", []))[1].append(text)
+        rows.setdefault(fault.get("id", target), (f"{target} ({left})", []))[1].append(text)
     return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
 
 
 def _troubles(status: Status) -> list[Text]:
     matrix = status["reachability"].items()
     cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
-    texts = [f"measured cut: {', '.join(cuts)}"] if cuts else []
+    texts = [f"blocked links: {', '.join(cuts)}"] if cuts else []
     errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
-    texts += [f"checkpoint failed: {host}: {error}" for host, error in errors.items() if error]
+    texts += [f"checkpoint failed on {host}: {error}" for host, error in errors.items() if error]
     texts += status["unreadable"].values()
     return tables.silent_hosts(status) + [_line(text, "red") for text in texts]
 
@@ -117,14 +120,18 @@ def _processes(status: Status) -> list[Text]:
         processes = host["processes"]
         running = [p for p in processes if p["state"] == "RUNNING"]
         texts = [f"{p['name']} {p['state']}" for p in processes if p not in running]
-        texts += [f"{p['name']} restarted {p['restarts']}x" for p in processes if p["restarts"]]
+        texts += [
+            f"{p['name']} restarted {format_times(p['restarts'])}"
+            for p in processes
+            if p["restarts"]
+        ]
         texts += [f"{p} not ready: {why}" for p, why in host.get("not_ready", {}).items()]
         if host["error"] or not (processes or host.get("idle")):
-            reason = host["error"] or "no supervisord (run: fab provision)"
+            reason = host["error"] or tables.NO_SUPERVISORD
             lines.append(_line(f"{name}: {reason}", "red"))
         elif not status["replicas"]:
-            texts += [f"{p['name']} runs {p['uptime']}" for p in running]
-            lines.append(_line(f"{name} {host['address']}: {', '.join(texts) or 'has no program'}"))
+            texts += [f"{p['name']} running (uptime {p['uptime']})" for p in running]
+            lines.append(_line(f"{name} {host['address']}: {', '.join(texts) or 'no programs'}"))
         elif texts:
             lines.append(_line(f"{name}: {len(running)} running, {', '.join(texts)}"))
-    return lines or [_line("all processes run; details: fab status --all", "dim")]
+    return lines or [_line("All processes are running. See `fab status --all` for details.", "dim")]

@@ -10,12 +10,14 @@ from rich.text import Text
 
 from faultline.jobs.progress import workers
 from faultline.jobs.progress.job_results import events
+from faultline.jobs.state.job_state import format_wait
 from faultline.observe.status.error_counts import error_lines
 from faultline.observe.status.gathering import HostStatus, JobStatus, ReplicaStatus, Status
 from faultline.wc_client.drift import repair_texts
 from provision.reporting.formats import (
     format_age,
     format_checkpoint,
+    format_list,
     format_size,
     plural,
     short_digest,
@@ -23,6 +25,7 @@ from provision.reporting.formats import (
 from provision.reporting.output import with_program_name
 
 STYLES = {"RUNNING": "green", "STARTING": "yellow", "BACKOFF": "yellow"}
+NO_SUPERVISORD = "supervisord is not running. Run `fab provision`."
 
 
 def render(status: Status) -> RenderableType:
@@ -45,11 +48,13 @@ def render(status: Status) -> RenderableType:
     if status["faults"]:
         parts.append(_faults(status["faults"]))
     if any(not reached for row in status["reachability"].values() for reached in row.values()):
-        who = "workers" if status["replicas"] else "hosts"
+        who = "worker" if status["replicas"] else "host"
         parts.append(_reachability(who, status["reachability"]))
     slow = [name for name, host in status["hosts"].items() if host.get("kernel") == "python"]
     if slow:
-        parts.append(_text(f"counting in plain Python on {', '.join(slow)} (fab doctor says why)"))
+        parts.append(
+            _text(f"Counting in pure Python on {format_list(slow)}. Run `fab doctor` to see why.")
+        )
     parts += [_text(line) for line in error_lines(status)]
     parts += [_text(reason, style="red") for reason in status["unreadable"].values()]
     parts += silent_hosts(status)
@@ -60,7 +65,9 @@ def render(status: Status) -> RenderableType:
 def silent_hosts(status: Status) -> list[Text]:
     """Name the hosts without an answer, of which the tables show less than there may be."""
     silent = [name for name, host in status["hosts"].items() if host["error"]]
-    text = f"no answer from {', '.join(silent)}: faults and cut links there are not shown"
+    text = (
+        f"No response from {format_list(silent)}. Some faults and blocked links may not be shown."
+    )
     return [_text(text, style="red")] if silent else []
 
 
@@ -81,9 +88,9 @@ def _hosts(status: Status) -> Table:
     for name, host in status["hosts"].items():
         first = (name, host["address"])
         if not host["processes"]:
-            reason = host["error"] or "no supervisord (run: fab provision)"
+            reason = host["error"] or NO_SUPERVISORD
             is_idle = host["idle"] and not host["error"]
-            text = _text("has no program") if is_idle else _text(reason, style="red")
+            text = _text("no programs") if is_idle else _text(reason, style="red")
             table.add_row(*first, "", text, "", "")
         for process in host["processes"]:
             state = _text(process["state"], style=STYLES.get(process["state"], "red"))
@@ -111,7 +118,7 @@ def _replicas(status: Status) -> Table:
         role = redis.get("role", "")
         role = "" if role == "master" else role  # independent replicas all have this role
         if reason := replica["refuses"] or replica["error"]:  # shown above its figures
-            table.add_row(name, _text(f"refuses: {reason}", style="red"))
+            table.add_row(name, _text(f"error: {reason}", style="red"))
         table.add_row(
             name,
             f"{redis.get('version', '?')} {role}".strip(),
@@ -132,19 +139,24 @@ def raft_lines(status: Status) -> list[Text]:
 
 def _raft_line(raft: dict[str, Any]) -> Text:
     away = {n: s for n, s in raft["nodes"].items() if s not in ("leads", "connected")}
-    text = _text(f"raft: {raft['leader']} leads, term {raft['term']}; ")
+    text = _text(f"raft: leader {raft['leader']}, term {raft['term']}, ")
     if not away:
-        return text.append(f"all {len(raft['nodes'])} nodes take part")
+        return text.append(f"all {len(raft['nodes'])} nodes connected")
     listed = ", ".join(f"{name} ({state})" for name, state in away.items())
-    return text.append(f"{len(away)} of {len(raft['nodes'])} nodes away: {listed}", style="red")
+    return text.append(f"{len(away)} of {len(raft['nodes'])} nodes unavailable: {listed}", "red")
+
+
+def role_label(server: dict[str, Any]) -> str:
+    """Return a Redis server's role for display."""
+    return "unreachable" if server["role"] == "away" else str(server["role"])
 
 
 def _servers(servers: list[dict[str, Any]]) -> Table:
-    table = _table("servers of the replica", "host", "role", "behind", "sentinel")
+    table = _table("Redis servers", "host", "role", "lag", "sentinel")
     for server in servers:
-        role = _text(server["role"], style="red" if server["role"] == "away" else "")
+        role = _text(role_label(server), style="red" if server["role"] == "away" else "")
         behind = "-" if server["lag"] is None else format_size(server["lag"])
-        sentinel = _text("answers") if server["sentinel"] else _text("no answer", style="red")
+        sentinel = _text("up") if server["sentinel"] else _text("unreachable", style="red")
         table.add_row(server["host"], role, behind, sentinel)
     return table
 
@@ -168,9 +180,9 @@ def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
         if figures["missing"]:
             part = f"{name} copied {format_size(figures['bytes'])}"
             if figures["copied"]:  # else only sums of splits
-                part += f" of {plural(figures['copied'], 'split')}"
+                part += f" ({plural(figures['copied'], 'split')})"
             if figures["dropped"]:
-                part += f", dropped {figures['dropped']:,} for later rounds"
+                part += f", deferred {figures['dropped']:,} to later rounds"
             parts.append(part)
     return text.append("; ".join(parts) or "nothing was missing")
 
@@ -185,17 +197,15 @@ def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
         else "no checkpoint"
     ]
     if failed:
-        share = f"{len(failed)} of {len(history)}"
-        parts.append(
-            f"{share} failed, {format_age(failed[-1]['seconds_ago'])} ago: {failed[-1]['error']}"
-        )
+        age, error = format_age(failed[-1]["seconds_ago"]), failed[-1]["error"]
+        parts.append(f"{len(failed)} of {len(history)} failed, most recently {age} ago: {error}")
     return f"{host}: {'; '.join(parts)}"
 
 
 def _job(job: JobStatus) -> Table:
     table = Table(title=f"job {job['name']}", title_justify="left")
-    for column in ("origin", "splits", "applied", "dead"):
-        table.add_column(column, justify="left" if column == "origin" else "right")
+    for column in ("host", "splits", "applied", "failed"):
+        table.add_column(column, justify="left" if column == "host" else "right")
     for name, origin in job["origins"].items():
         total = "enqueueing" if origin["total"] is None else f"{origin['total']:,}"
         table.add_row(name, total, f"{origin['applied']:,}", f"{origin['dead']:,}")
@@ -203,19 +213,19 @@ def _job(job: JobStatus) -> Table:
 
 
 def _faults(faults: list[dict[str, Any]]) -> Table:
-    table = _table("faults in force", "host", "target", "fault")
-    table.add_column("ends in", justify="right")
+    table = _table("active faults", "host", "target", "fault")
+    table.add_column("heals in", justify="right")
     for fault in faults:
         left = _text(f"{fault['seconds_left']:.0f} s")
         if fault["stale"]:
-            left = _text("left over (run: fab provision)", style="red")
+            left = _text("stale (run `fab provision`)", style="red")
         table.add_row(fault["host"], fault["target"], fault["text"], left)
     return table
 
 
 def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:
     names = list(dict.fromkeys(name for row in matrix.values() for name in row))
-    table = _table(f"{who} reach, as measured", "from", *names)
+    table = _table(f"{who} connectivity", "from", *names)
     for source, row in matrix.items():
         cells = (_text("yes") if row.get(name) else _text("no", style="red") for name in names)
         table.add_row(source, *cells)
@@ -229,7 +239,7 @@ def verdict(status: Status) -> Text:
         if incidents := events(job["stats"], job["losses"]):
             text.append(f"; {incidents}")
         for reason in job["waits_for"]:
-            text.append(with_program_name(f"\n  waits for {reason}"))
+            text.append(with_program_name(f"\n  {format_wait(reason)}"))
     return text
 
 
@@ -240,19 +250,19 @@ def headline(status: Status) -> Text:
     job = status["job"]
     silent = [name for name, replica in status["replicas"].items() if not replica["reachable"]]
     if job is None and len(silent) == len(status["replicas"]):
-        return _text("no replica answers: nothing is known of jobs", style="red")
+        return _text("No replica is reachable, so the job status is unknown.", style="red")
     if job is None and silent:
-        return _text(f"no job on the hosts that answer; no answer from {', '.join(silent)}")
+        return _text(f"No jobs on the reachable hosts. {format_list(silent)} did not respond.")
     if job is None:
-        return _text("no job yet: fab start-job")
+        return _text("No jobs yet. Start one with `fab start-job`.")
     splits = plural(job["applied"], "split")
     if job["total"] is not None:
         splits = f"{job['applied']:,} of {plural(job['total'], 'split')}"
     text = _text(f"{job['name']}: {job.get('headline', job['state'])}, {splits} applied, ")
     if status.get("in_step") or status["converged"]:
-        word = "in step" if status.get("in_step") else "converged"
+        word = "in sync" if status.get("in_step") else "converged"
         return text.append(f"replicas {word}", style="green")
-    differ = f"no answer from {', '.join(silent)}" if silent else "replicas differ"
+    differ = f"{format_list(silent)} unreachable" if silent else "replicas differ"
     return text.append(differ, style="yellow")
 
 
@@ -266,6 +276,6 @@ def _readiness(hosts: dict[str, HostStatus]) -> Text:
     not_ready = [
         f"{name} {program}" for name, host in hosts.items() for program in host["not_ready"]
     ]
-    if problems := [*not_ready, *(f"all of {name}" for name in silent)]:
+    if problems := [*not_ready, *(f"all programs on {name}" for name in silent)]:
         return _text(f"not ready: {', '.join(problems)}", style="red")
     return _text("all programs are ready", style="green")

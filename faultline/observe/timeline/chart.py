@@ -43,19 +43,19 @@ PANELS = (
         "inputs per second",
         (Line("in", "in", BLUE), Line("out", "out", GREEN), Line("shed", "shed", RED)),
     ),
-    Panel("workers alive", (Line("workers", "all hosts", BLACK),)),
-    Panel("MB per second", (Line("bytes", "out", GREEN, 1e6),)),
+    Panel("running workers", (Line("workers", "all hosts", BLACK),)),
+    Panel("total throughput (MB/s)", (Line("bytes", "out", GREEN, 1e6),)),
     Panel(
         "operations per second",
         (
-            Line("answered", "answered", GREEN),
-            Line("unanswered", "without answer", BLACK),
+            Line("answered", "succeeded", GREEN),
+            Line("unanswered", "failed or unknown", BLACK),
             Line("lost", "acknowledged, then lost", RED, is_filled=True),
         ),
     ),
-    Panel("waiting inputs", (Line("lag", "due, not counted", BLUE),)),
+    Panel("input backlog", (Line("lag", "not yet counted", BLUE),)),
     Panel(
-        "latency, ms",
+        "latency (ms)",
         (
             Line("p50_ms", "p50", SKY),
             Line("p90_ms", "p90", BLUE),
@@ -66,7 +66,7 @@ PANELS = (
         logarithmic=True,
     ),
     Panel(
-        "latency stages, p99 in ms",
+        "p99 latency by stage (ms)",
         (
             Line("injection_p99_ms", "injection", PINK),
             Line("queueing_p99_ms", "queueing", ORANGE),
@@ -75,7 +75,7 @@ PANELS = (
         logarithmic=True,
     ),
     Panel(
-        "process memory, MB",
+        "process memory (MB)",
         (
             Line("workers_memory", "workers", GREEN, 1e6),
             Line("driver_memory", "drivers", BLUE, 1e6),
@@ -91,10 +91,10 @@ def panels(timeline: Timeline) -> list[Panel]:
     with_data = []
     for panel in (
         PANELS[0],
-        _by_host("speed of each worker while counting, MB/s", columns, "speed_", 1e6),
-        _by_host("splits missing on each replica", columns, "lacks_"),
+        _by_host("throughput per worker while busy (MB/s)", columns, "speed_", 1e6),
+        _by_host("missing splits per replica", columns, "lacks_"),
         *PANELS[1:],
-        _by_host("Redis memory, MB", columns, "redis_", 1e6),
+        _by_host("Redis memory (MB)", columns, "redis_", 1e6),
     ):
         kept = tuple(line for line in panel.lines if any(columns.get(line.column, ())))
         if kept:
@@ -123,14 +123,14 @@ class Mark:
 
 MARKS = {
     "kill": Mark("killed", RED, "X", "x"),
-    "worker-gone": Mark("worker gone", BLACK, "v", "triangle-down"),
+    "worker-gone": Mark("worker down", BLACK, "v", "triangle-down"),
     "worker-back": Mark("worker started", GREEN, "^", "triangle-up"),
     "redis-back": Mark("Redis started", BLUE, "D", "diamond"),
     "takeover": Mark("takeover", ORANGE, "o", "circle"),
     "adoption": Mark("adoption", BLUE, "s", "square"),
     "repair": Mark("repair", GREEN, ".", "circle-open"),
-    "read-repair": Mark("read-repair", GREEN, "*", "star"),
-    "alike": Mark("replicas alike", PINK, "P", "cross"),
+    "read-repair": Mark("read repair", GREEN, "*", "star"),
+    "alike": Mark("replicas converged", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
 #: Colours by the effect of a fault, and by the kind of another event.
@@ -222,7 +222,7 @@ def lanes(timeline: Timeline, character: float) -> Lanes:
                 text_at = begin
                 begin -= width
             lane = next((n for n, until in enumerate(free) if until <= begin), len(free))
-            free[lane : lane + 1] = [max(end, text_at + width * (not is_before))]
+            free[lane : lane + 1] = [max(end, text_at if is_before else text_at + width)]
             labels.append(Label(event, count + 1 + lane, text_at, is_before))
         count += 1 + len(free)
     return Lanes(first, labels, count)

@@ -61,9 +61,9 @@ def draw(timeline: Timeline) -> str:
             type="line", x0=at, x1=at, line={"color": chart.RED, "dash": "dot"}, **across
         )
     figure.update_annotations(x=0, xanchor="left", font_size=14)  # the panels' titles
-    finding = timeline.finding and (
-        f'<br><sup style="color: {chart.RED}">{escape(timeline.finding, quote=False)}</sup>'
-    )
+    finding = escape(timeline.finding, quote=False)
+    if finding:
+        finding = f'<br><sup style="color: {chart.RED}">{finding}</sup>'
     figure.update_layout(
         plot_bgcolor="rgba(0, 0, 0, 0)",  # otherwise panels hide the bands below
         title={"text": f"<b>{escape(timeline.title)}</b>{finding}", "x": 0.01},

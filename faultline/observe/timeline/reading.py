@@ -52,9 +52,9 @@ def read(run: Run) -> Timeline:
     verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)
     title = f"{facts['kind']} {facts['name']}: {inputs} in {format_duration(length)}{verdict}"
     if missing := facts.get("missing"):
-        title += f" (without the data of {', '.join(missing)})"
+        title += f" (no data from {', '.join(missing)})"
     start_time = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(start))
-    axis = f"seconds since {start_time}, on cluster {facts['cluster']}"
+    axis = f"seconds since {start_time} (cluster {facts['cluster']})"
     lanes = dict.fromkeys([*facts["hosts"], *(event["host"] for event in events)])
     finding = shorten("" if run.verdict == "valid" else run.reason, FINDING, placeholder=" ...")
     return Timeline(title, axis, length, list(lanes), dict(columns), events, finding)
