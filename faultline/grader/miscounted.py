@@ -11,7 +11,7 @@ from heapq import nsmallest
 
 import numpy as np
 
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural
 
 #: How many of each file's rarest words to use in the fit, and the most files to attempt it for.
 WORDS, MAX_FILES = 20, 1000
@@ -48,5 +48,5 @@ def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, i
 
 def list_files(names: list[str]) -> str:
     """List the first few file names, followed by how many more there are."""
-    more = f" and {plural(len(names) - SHOWN, 'other file')}" if len(names) > SHOWN else ""
-    return ", ".join(names[:SHOWN]) + more
+    more = [plural(len(names) - SHOWN, "other file")] if len(names) > SHOWN else []
+    return format_list([*names[:SHOWN], *more])

@@ -61,7 +61,7 @@ def test_a_cut_is_seen_and_healed(
     hosts = [{"name": name, "address": f"198.18.0.{at}"} for at, name in enumerate(HOSTS, 1)]
     table = {"name": NAME, "connection": "netns"}
     none = write_inventory(lab.folder / "inventory.toml", {"cluster": table, "hosts": hosts})
-    assert "run `fab provision`" in none.fab("chaos", code=2).stderr
+    assert "`fab provision`" in none.fab("chaos", code=2).stderr
     with dashboard(none, tmp_path) as page:
 
         def text(name: str) -> str:
@@ -78,7 +78,7 @@ def test_a_cut_is_seen_and_healed(
         address = browser.current_url
         made = provisioned(lab)
         assert all(live_workers(made.folder(host) / "jobs") for host in HOSTS)  # none still starts
-        poll(lambda: "all replicas hold the same" in text("state"))
+        poll(lambda: "all replicas are identical" in text("state"))
         # If a job is started
         browser.find_element(By.NAME, "input").send_keys(lab.text(0.1))
         browser.find_element(By.CSS_SELECTOR, "#start button").click()
@@ -98,7 +98,7 @@ def test_a_cut_is_seen_and_healed(
         press("heal")
         poll(lambda: not browser.find_elements(By.CSS_SELECTOR, ".cut"))
         poll(lambda: text("faults") == "none")
-        assert "all replicas hold the same" in text("state")
+        assert "all replicas are identical" in text("state")
         assert browser.get_log("browser") == []
         _metrics(address)
         _refused(address)
@@ -126,7 +126,7 @@ def _refused(address: str) -> None:
         urlopen(Request(f"{bare}run", body))
     with pytest.raises(HTTPError, match="400") as refused:
         urlopen(Request(f"{bare}run", body, {"x-token": token}))
-    assert "allowed are" in refused.value.read().decode()
+    assert "can only run these commands" in refused.value.read().decode()
 
 
 def test_a_fault_of_a_lab_met_the_work(cluster: TestCluster, lab: LabCluster) -> None:
