@@ -20,7 +20,7 @@ def config() -> str:
 
 
 def options(host: Host) -> list[str]:
-    """Return the options that the inventory sets; they take precedence over ssh_config."""
+    """Return the SSH options set in the inventory, which take precedence over ssh_config."""
     settings = {
         "Port": host.port,
         "User": host.user,

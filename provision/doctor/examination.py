@@ -280,9 +280,9 @@ def _faults(inventory: Inventory) -> Iterator[Finding]:
         if isinstance(faults, Exception):
             raise faults
         for fault in faults:
-            text = f"{fault['target']} on {name} is {fault['text']}"
+            text = f"{fault['target']} on {name}: {fault['text']}"
             if fault["stale"]:
-                text = f"{text}, and the timer that would heal it is gone"
+                text = f"{text} (will not expire, because its timer is gone)"
                 fix = f"Run `fab provision` or `fab heal --only {fault['id']}` to heal it."
                 findings.append(Finding(PROBLEM, "fault", text, fix))
             else:

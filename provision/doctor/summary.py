@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from provision.doctor.examination import OK, PROBLEM, WARNING, Finding
 
-#: Maximum number of warnings with the same subject, such as leftovers.
+#: The maximum number of warnings to show per subject.
 SHOWN = 3
 #: Display names for subjects whose names in the JSON output are not self-explanatory.
 LABELS = {"packets by chance": "random packet loss", "packets of a user": "per-user packet rules"}

@@ -63,7 +63,7 @@ def state_folder(folder: str, name: str) -> str:
 
 
 def packages_link(folder: str, name: str) -> str:
-    """Return the link to the Python environment with a program's `pip` packages."""
+    """Return the path of the symlink to a program's virtual environment."""
     return f"{folder}/etc/{name}.env"
 
 

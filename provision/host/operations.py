@@ -235,7 +235,7 @@ def file(
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
-    """Point a symbolic link to `target`; an existing link is replaced atomically."""
+    """Point a symlink at `target`, atomically replacing any existing link."""
     current = facts.paths.get(path)
     if current and current.kind == "directory":
         raise PreconditionError(

@@ -104,7 +104,7 @@ def _check_workers(cluster: str, workers: dict[str, Any], problems: list[str]) -
 
 
 def _check_raft(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: list[str]) -> None:
-    """Check the requirements of a Raft cluster."""
+    """Validate the settings for `replication = "raft"`."""
     if hosts and len(hosts) % 2 == 0:
         problems.append(
             f'[redis] replication = "raft" requires an odd number of hosts, got {len(hosts)}.'
@@ -126,7 +126,7 @@ def _check_raft(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: li
 
 
 def _check_wait(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: list[str]) -> None:
-    """Check the requirements of a primary with replicas and Sentinels."""
+    """Validate the settings for `replication = "wait"`."""
     if len(hosts) < WAIT_HOSTS or len(hosts) % 2 == 0:
         problems.append(
             f'[redis] replication = "wait" requires an odd number of hosts (at least {WAIT_HOSTS}),'

@@ -131,7 +131,7 @@ def test_damaged_data_of_redis_is_set_aside(cluster: TestCluster) -> None:
     answer = cluster.json("provision", code=1)
     assert [answer["hosts"][name]["failed"] for name in ("h1", "h2")] == [1, 0]
     said = answer["hosts"]["h1"]["error"]
-    assert "what it saved is damaged: run fab provision again" in said
+    assert "damaged. Run `fab provision`" in said
     cluster.fab("provision")
     for folder, content in ((stopped, b"no dump either"), (tried, b"no dump of anything")):
         (aside,) = (folder / "redis").glob("dump.rdb.damaged-*")
@@ -167,7 +167,7 @@ def test_only_the_owner_reads_and_controls(cluster: TestCluster) -> None:
 
 
 def test_usage_errors_exit_2(cluster: TestCluster) -> None:
-    assert "did you mean" in cluster.fab("provision", "--limit", "h11", code=2).stderr
+    assert "Did you mean" in cluster.fab("provision", "--limit", "h11", code=2).stderr
     assert cluster.fab("logs", "--host", "h1", "--process", "no", code=2).stderr
     assert cluster.fab("logs", code=2).stderr
     assert cluster.fab("logs", "--host", "h1", "--process", "redis", "--lines", "1").stdout
@@ -175,8 +175,8 @@ def test_usage_errors_exit_2(cluster: TestCluster) -> None:
 
 def test_two_runs_at_once_are_refused(cluster: TestCluster) -> None:
     with cluster_lock(cluster.name):
-        assert "another provision" in cluster.fab("provision", code=2).stderr
-        assert "another provision" in cluster.fab("destroy", "--yes", code=2).stderr
+        assert "Another provision" in cluster.fab("provision", code=2).stderr
+        assert "Another provision" in cluster.fab("destroy", "--yes", code=2).stderr
     assert cluster.all_run("h1")
 
 

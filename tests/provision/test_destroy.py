@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("provision")]
 
 def test_without_a_terminal_it_does_not_take_silence_for_yes(cluster: TestCluster) -> None:
     before = cluster.programs("h1")
-    assert "add --yes" in cluster.fab("destroy", code=2).stderr
+    assert "--yes" in cluster.fab("destroy", code=2).stderr
     assert cluster.programs("h1") == before
 
 
@@ -29,7 +29,8 @@ def test_a_host_that_left_the_inventory(cluster: TestCluster) -> None:
     cluster.fab("start-job", "--input", str(Path(__file__)), "--name", "earlier")
     cluster.edit(lambda document: document["hosts"].pop())
     (note,) = cluster.json("provision")["notes"]
-    assert note.startswith("h2 (198.18.0.2) is of this cluster and not in the inventory")
+    assert note.startswith("h2 (198.18.0.2)")
+    assert "fab destroy --orphans" in note
     assert orphan.exists()
     answer = cluster.json("destroy", "--orphans", "--yes")
     assert answer["hosts"].keys() == {"h2"}
@@ -44,7 +45,7 @@ def test_a_host_that_left_the_inventory(cluster: TestCluster) -> None:
     assert cluster.json("start-job", "--name", "earlier")["complete"]
     assert cluster.json("verify", "--job", "earlier")["verdict"] == "valid"
     refused = cluster.fab("start-job", "--update", "--name", "earlier", code=2).stderr
-    assert "has files of h2, not in the inventory" in refused
+    assert "no longer in the inventory (h2)" in refused
 
 
 def test_what_cannot_be_removed(cluster: TestCluster) -> None:
@@ -56,7 +57,7 @@ def test_what_cannot_be_removed(cluster: TestCluster) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "faultline-test", busy], check=True)
     try:
         error = cluster.json("destroy", "--yes", code=1)["hosts"]["h1"]["error"]
-        assert "could not remove its folders and users" in error
+        assert "Could not remove directories and users" in error
         assert f"{busy}" in error
     finally:
         subprocess.run(["umount", busy], check=True)
@@ -76,9 +77,9 @@ def test_a_folder_that_provision_did_not_make(tmp_path: Path) -> None:
         theirs.write_text("mine")
         try:
             answer = cluster.json("provision", code=1)
-            assert "provision did not make it" in answer["hosts"]["h1"]["error"]
+            assert "not created by faultline" in answer["hosts"]["h1"]["error"]
             answer = cluster.json("destroy", "--yes", code=1)
-            assert f"{folder} has no .faultline in it" in answer["hosts"]["h1"]["error"]
+            assert f"{folder} was not created by faultline" in answer["hosts"]["h1"]["error"]
             assert theirs.read_text() == "mine"
         finally:
             shutil.rmtree(folder.parent)

@@ -40,13 +40,13 @@ def test_counts_outlast_each_move(tmp_path: Path) -> None:
 
         # If the key is added, or changed.
         give_disks(cluster, "128MiB")
-        assert "move its data" in cluster.fab("provision", "--check").stdout
+        assert "move data" in cluster.fab("provision", "--check").stdout
         assert not devices(cluster)
         provision_keeps_all()
         large = folder / "jobs/large"
         large.write_bytes(b"x" * (60 << 20))
         give_disks(cluster, "64MiB")
-        assert "write at least [cluster] disk" in cluster.fab("provision", code=1).stdout
+        assert "[cluster] disk" in cluster.fab("provision", code=1).stdout
         assert cluster.all_run("h1")
         large.unlink()
         provision_keeps_all()

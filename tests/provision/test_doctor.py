@@ -49,7 +49,7 @@ def test_doctor_prints_what_is_wrong_first() -> None:
     found = [Finding("ok", "ip", "works"), *[leftover] * 50, Finding("problem", "root", "no", "su")]
     printed = list(lines(found))
     assert printed[:2] == ["problem  root: no", "           -> su"]
-    assert printed[-2:] == ["         and 47 more: `fab doctor --json`", "ok       ip"]
+    assert printed[-2:] == ["         and 47 more (see `fab doctor --json`)", "ok       ip"]
     assert len(printed) < 12
 
 
@@ -97,4 +97,4 @@ def test_doctor_over_ssh_examines_the_hosts(over_ssh: TestCluster) -> None:
     (problem,) = [f for f in silent if f["subject"] == "h2 ssh"]
     assert "port 1" in problem["text"]
     (unknown,) = [f for f in silent if f["subject"] == "faults"]
-    assert (unknown["level"], unknown["text"][:13]) == ("warning", "unknown on h2")
+    assert (unknown["level"], unknown["text"].split(":")[0]) == ("warning", "cannot check h2")

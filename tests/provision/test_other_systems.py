@@ -60,9 +60,9 @@ def test_a_containers_root_with_programs_elsewhere(tmp_path: Path) -> None:
         cluster = replace(write_inventory(tmp_path / "inventory.toml", document), program=program)
         try:
             Path(folder).chmod(0o777)
-            assert "others than root may change" in cluster.fab("provision", code=2).stderr
+            assert "non-root users can modify" in cluster.fab("provision", code=2).stderr
             Path(folder).chmod(0o755)
-            assert "not namespaces: this container's root lacks" in cluster.fab("provision").stdout
+            assert "missing required capabilities" in cluster.fab("provision").stdout
             poll(lambda: cluster.all_run("h1"))
             assert cluster.json("provision")["hosts"]["h1"]["changed"] == 0
             pids = cluster.programs("h1")
@@ -115,4 +115,4 @@ def test_a_controller_without_linux(tmp_path: Path) -> None:
     here = replace(
         write_inventory(tmp_path / "here.toml", {"cluster": {"name": "here"}}), program=program
     )
-    assert "hosts on this machine need Linux" in here.fab("provision", code=2).stderr
+    assert "require Linux" in here.fab("provision", code=2).stderr

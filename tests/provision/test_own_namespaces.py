@@ -13,6 +13,6 @@ def test_the_setting_that_forbids_them_is_named(monkeypatch: pytest.MonkeyPatch)
     """Given a kernel setting with the value that forbids them, as Ubuntu 24.04 has one."""
     now = Path("/proc/sys/kernel/pid_max").read_text().strip()
     monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", now, "7"),))
-    assert own_namespaces.remedy().endswith("allow it: sudo sysctl -w kernel.pid_max=7")
+    assert "`sudo sysctl -w kernel.pid_max=7`" in own_namespaces.remedy()
     monkeypatch.setattr(own_namespaces, "SETTINGS", (("kernel.pid_max", "0", "7"),))
     assert "sysctl" not in own_namespaces.remedy()

@@ -28,11 +28,11 @@ def test_missing_programs_are_named_before_anything_is_made(tmp_path: Path) -> N
         on_fedora = ("unshare", "--mount", "sh", "-c", FEDORA, "sh")
         there = replace(cluster, program=(*on_fedora, str(FAB)))
         said = there.fab("provision", code=2).stderr
-        assert "missing: redis-server: as root, type: dnf install valkey; or get a Redis" in said
+        assert all(fact in said for fact in ("find redis-server", "`dnf install valkey`", "conda"))
         assert namespaces.of_cluster(cluster.name) == []
         assert not cluster.folder("h1").exists()
         findings = {f["subject"]: f for f in there.json("doctor", code=1)["findings"]}
-        assert findings["redis-server"]["fix"] == "as root, type: dnf install valkey"
+        assert "`dnf install valkey`" in findings["redis-server"]["fix"]
         # Scripts ask the same before any package of Python is there.
         script = replace(cluster, program=(*on_fedora, "python3", "-I", "-S", PROGRAMS))
         assert script.fab("--packages", code=1).stdout == "valkey\n"
@@ -46,7 +46,7 @@ def test_the_inventory_names_a_redis_server(tmp_path: Path) -> None:
         server = Path(shutil.copy("/usr/bin/redis-server", f"{folder}/valkey-server"))
         with netns_cluster(tmp_path, hosts=1, redis={"server": str(server)}) as cluster:
             said = cluster.fab("provision", code=2).stderr
-            assert f'[redis] server = "{server}": Redis\' user may not open it' in said
+            assert f'[redis] server = "{server}": The Redis user cannot access' in said
             server.parent.chmod(0o755)
             cluster.fab("provision")
             poll(lambda: cluster.all_run("h1"))
@@ -58,5 +58,5 @@ def test_a_container_without_a_capability_is_refused(tmp_path: Path) -> None:
     """Given root that cannot see other users' processes. Expect the flag, and no change."""
     with netns_cluster(tmp_path, hosts=1) as cluster:
         inside = replace(cluster, program=("setpriv", "--bounding-set", "-sys_ptrace", str(FAB)))
-        assert "start it with --cap-add SYS_PTRACE" in inside.fab("provision", code=2).stderr
+        assert "with --cap-add SYS_PTRACE" in inside.fab("provision", code=2).stderr
         assert namespaces.of_cluster(cluster.name) == []

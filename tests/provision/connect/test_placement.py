@@ -43,13 +43,14 @@ def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
 
 def test_without_namespaces_clusters_get_addresses_of_their_own(place: Place, data: Path) -> None:
     one, other = place("one"), place("other")
-    assert placement.note(one).endswith(".0/24, not namespaces: they are forbidden")
+    assert placement.note(one).endswith("they are forbidden")
+    assert ".0/24" in placement.note(one)
     assert one.cluster.subnet.is_loopback
     assert [host.address for host in one.hosts] == [str(one.cluster.subnet[n]) for n in (1, 2, 3)]
     assert place("one").hosts == one.hosts != other.hosts
     assert one.folder(one.hosts[0]) == f"{data}/one/h1"
     assert place(connection="netns").cluster.connection == "netns"  # provision refuses it
-    with pytest.raises(UsageError, match=r"198.18.0.2 would lead off this machine"):
+    with pytest.raises(UsageError, match=r"198.18.0.2 is not .* on this machine"):
         place(programs=[PROGRAM | {"command": "serve --peer=198.18.0.2:7000"}])
 
 
@@ -62,29 +63,29 @@ def test_a_cluster_keeps_its_kind(
     monkeypatch.setattr(placement, "obstacle", lambda: "")
     assert place("old").cluster.connection == "loopback"
     assert place("new").cluster.connection == "netns"
-    with pytest.raises(UsageError, match="the hosts of cluster old are plain processes"):
+    with pytest.raises(UsageError, match="cluster old already uses plain processes"):
         place("old", "netns")
 
 
 @pytest.mark.parametrize(
     ("tables", "options", "reason"),
     [
-        ({}, {"loss": "30"}, "lose, slow down or select packets"),
-        ({}, {"port": "7000"}, "lose, slow down or select packets"),
-        ({"programs": [PROGRAM]}, {}, r"cut your own programs \(node\)"),
-        ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "cut the servers"),
+        ({}, {"loss": "30"}, "--loss"),
+        ({}, {"port": "7000"}, "--port"),
+        ({"programs": [PROGRAM]}, {}, r"your programs \(node\)"),
+        ({"redis": {"replication": "wait"}}, {"links": "h1:h2"}, "Redis servers"),
     ],
 )
 def test_what_needs_a_firewall_is_refused(
     place: Place, tables: dict[str, Any], options: dict[str, Any], reason: str
 ) -> None:
-    with pytest.raises(UsageError, match=f"no firewall to {reason}.*in namespaces or over SSH"):
+    with pytest.raises(UsageError, match=f"{reason}.*no firewall.*namespaces or over SSH"):
         parse_partition(place(**tables), PartitionOptions(**options))
 
 
 def test_alpine_is_refused(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sysconfig.get_config_vars(), "HOST_GNU_TYPE", "x86_64-pc-linux-musl")
-    with pytest.raises(UsageError, match="musl, as Alpine does"):
+    with pytest.raises(UsageError, match="uses musl"):
         place()
 
 

@@ -60,7 +60,7 @@ def test_half_a_file_never_takes_the_place_of_a_whole_one(tmp_path: Path) -> Non
     that says so, the old file, and nothing beside it."""
     path = tmp_path / "file"
     path.write_text("old")
-    with pytest.raises(CommandFailed, match=r"of 300000 bytes 150000 arrived.*run it again"):
+    with pytest.raises(CommandFailed, match=r"150000 of 300000 bytes.*Try again"):
         Here(lambda: False).put(CONTENT, str(path), owner=pwd.getpwuid(os.getuid()).pw_name)
     assert path.read_text() == "old"
     assert list(tmp_path.iterdir()) == [path]

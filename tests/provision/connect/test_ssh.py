@@ -98,7 +98,7 @@ def test_direct_connections_name_keyscan(over_ssh: TestCluster, tmp_path: Path) 
             host |= {"ssh_address": "127.0.0.1", "port": 1 + document["hosts"].index(host)}
 
     direct.edit(edit)
-    with pytest.raises(ConnectionFailed, match=r"root@127\.0\.0\.1 port 1.*check that it is up"):
+    with pytest.raises(ConnectionFailed, match=r"root@127\.0\.0\.1 port 1.*the host is up"):
         direct.connector("h1").run("true")
 
 
@@ -116,7 +116,7 @@ def test_a_host_like_alpine_is_refused(
     original = keys.read_text()
     keys.write_text(f'command="PATH={tmp_path}; eval $SSH_ORIGINAL_COMMAND" {original}')
     try:
-        with pytest.raises(ConnectionFailed, match=r"lacks bash or glibc.* Alpine"):
+        with pytest.raises(ConnectionFailed, match=r"missing bash or glibc.* Alpine"):
             over_ssh.connector("h1").run("true")
     finally:
         keys.write_text(original)
@@ -126,7 +126,7 @@ def test_run_stream_put_get(over_ssh: TestCluster, tmp_path: Path) -> None:
     with over_ssh.connector("h1") as connector:
         result = connector.run("echo out; echo err >&2; exit 3", check=False)
         assert (result.exit_code, result.stdout, result.stderr) == (3, "out\n", "err\n")
-        with pytest.raises(CommandFailed, match=r"h1: exit 3 from `echo no >&2; exit 3`: no"):
+        with pytest.raises(CommandFailed, match=r"h1: `echo no >&2; exit 3` .*exit code 3: no"):
             connector.run("echo no >&2; exit 3")
         assert connector.run("id -un; cat", user="nobody", stdin="in").stdout == "nobody\nin"
         content = os.urandom(3 << 20)
@@ -204,7 +204,7 @@ def test_another_controller_at_work_on_the_hosts(over_ssh: TestCluster) -> None:
         with exclusive_hosts(cluster, list(inventory.hosts[1:])):
             for command in (("provision",), ("destroy", "--yes")):
                 error = over_ssh.json(*command, code=2)["error"]["message"]
-                assert re.match(r"h2: another provision or destroy .*, held by \w+ on ", error)
+                assert re.match(r"h2: Another provision or destroy .* held by \w+ on ", error)
                 assert f"{socket.gethostname()}, process " in error
         assert not list(Path("/run").glob(locks))
         with pytest.raises(KeyboardInterrupt), exclusive_hosts(cluster, list(inventory.hosts)):
@@ -224,5 +224,5 @@ def test_no_password_is_made_while_a_host_is_silent(over_ssh: TestCluster) -> No
         error = over_ssh.json("provision", code=2)["error"]["message"]
     finally:
         known.write_text(original)
-    assert f"the password of {', '.join(USERS)} may be on h1" in error
+    assert re.search(f"reach h1.*passwords for {', '.join(USERS)}", error)
     assert not over_ssh.folder("h2").exists()

@@ -94,7 +94,7 @@ def test_a_key_with_a_passphrase_is_used_from_the_agent(
         replace(over_ssh.inventory.host("h1"), identity_file=str(key)),
         over_ssh.inventory.cluster.known_hosts,
     )
-    with locked, pytest.raises(ConnectionFailed, match=r"login refused.*ssh-add"):
+    with locked, pytest.raises(ConnectionFailed, match=r"Login failed.*ssh-add"):
         locked.run("true")
     with subprocess.Popen(
         ["ssh-agent", "-D", "-a", socket], stdout=subprocess.PIPE, text=True

@@ -199,7 +199,7 @@ def test_destroy_ends_faults_or_says_which_it_could_not(provisioned: TestCluster
     answer = provisioned.json("destroy", "--yes", code=1)["hosts"]
     assert answer["h1"]["failed"] == 0
     assert not provisioned.folder("h1").exists()
-    said = rf"could not end its faults: .*no way.*{record}"
+    said = rf"Could not heal active faults: .*no way.*{record}"
     assert re.search(said, answer["h2"]["error"], re.DOTALL)
     assert record.exists()
     assert "FL-" in provisioned.connector("h2").run("iptables -w -S").stdout

@@ -56,7 +56,7 @@ def test_a_group_with_members_is_not_given_away(group: str) -> None:
     subprocess.run(["gpasswd", "-a", "nobody", group], check=True, capture_output=True)
     done = create(group)
     assert done.returncode != 0
-    assert f"group {group}, with members nobody" in done.stderr
+    assert f"group {group} already exists and has members (nobody)" in done.stderr
 
 
 def test_a_user_is_made_whole_though_the_command_is_killed(group: str, tmp_path: Path) -> None:

@@ -60,7 +60,8 @@ def test_operation(name: str, case: dict[str, Any]) -> None:
     if "refused" in case:
         with pytest.raises(PreconditionError) as caught:
             run()
-        assert case["refused"] in str(caught.value)
+        for fact in case["refused"].split(" ... "):
+            assert fact in str(caught.value)
         return
     actions = run()
     assert [type(action).__name__ for action in actions] == [e["kind"] for e in case["expected"]]

@@ -44,18 +44,19 @@ def run(script: str) -> tuple[int, str, str]:
 
 
 def test_what_is_missing_or_unsafe_is_named(inventory: Inventory, tmp_path: Path) -> None:
-    # If there is no such file
+    # If .*does not exist
     facts = Facts(server_problems=lines(run(server_commands.problems_script(
         named(inventory, raft_server="/nowhere/redis")))[1]))  # fmt: skip
     with pytest.raises(
-        PreconditionError, match=r'raft_server = "/nowhere/redis": there is no such file'
+        PreconditionError, match=r'raft_server = "/nowhere/redis": .*does not exist'
     ):
         list(software(facts))
     # If others than root could put another in its place; expect the folder or file to be named
     module = inventory.redis.raft_module
     os.chmod(module, 0o666)
     said = run(server_commands.problems_script(inventory))[1]
-    assert f'raft_module = "{module}": others than root may change {module}' in said
+    assert f'raft_module = "{module}": ' in said
+    assert f"non-root users can modify {module}" in said
     # In other modes nothing is asked
     assert server_commands.problems_script(named(inventory, replication="crdt")) == ":"
 

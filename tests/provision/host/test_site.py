@@ -150,9 +150,7 @@ def test_a_host_of_a_later_version_is_not_touched() -> None:
     for known in ({}, {"format": FORMAT, "version": "0.0"}):
         check_format(replace(Facts(), config=known))
     later = {"format": FORMAT + 1, "version": "3.1"}
-    with pytest.raises(
-        PreconditionError, match=r"faultline 3.1 provisioned this host, in format 2"
-    ):
+    with pytest.raises(PreconditionError, match=r"faultline 3.1 .*format 2"):
         check_format(replace(Facts(), config=later))
 
 

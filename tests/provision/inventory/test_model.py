@@ -26,211 +26,212 @@ def write(folder: Path, document: dict[str, Any]) -> Path:
     return path
 
 
+#: Each case lists the facts that its message must contain, separated by " ... ".
 REFUSED = {
-    "unknown table": ({"workrs": {}}, '[workrs]: unknown table: did you mean "workers"?'),
+    "unknown table": ({"workrs": {}}, 'Unknown table [workrs] ... Did you mean "workers"?'),
     "unknown key": (
         {"redis": {"prot": 1}},
-        '[redis] prot: unknown key: did you mean "port"?',
+        '[redis] prot ... not a valid key ... Did you mean "port"?',
     ),
     "port too large": (
         {"redis": {"port": 70000}},
-        "[redis] port = 70000: allowed is an integer from 1 to 65535",
+        "[redis] port ... integer between 1 and 65535 ... got 70000",
     ),
     "bool for a number": (
         {"redis": {"port": True}},
-        "[redis] port = True: allowed is an integer",
+        "[redis] port ... an integer ... got True",
     ),
     "a log that is flushed at another time": (
         {"redis": {"aof_fsync": "no"}},
-        '[redis] aof_fsync = \'no\': allowed is "everysec" or "always"',
+        '[redis] aof_fsync ... \'no\' ... "everysec" or "always"',
     ),
-    "text for a number": ({"workers": {"per_host": "2"}}, "[workers] per_host = '2': allowed"),
-    "no cluster name": ({"cluster": {"connection": "netns"}}, "[cluster] name: missing"),
-    "bad cluster name": ({"cluster": NETNS | {"name": "Lab"}}, "[cluster] name = 'Lab': allowed"),
+    "text for a number": ({"workers": {"per_host": "2"}}, "[workers] per_host ... got '2'"),
+    "no cluster name": ({"cluster": {"connection": "netns"}}, "[cluster] name is missing"),
+    "bad cluster name": ({"cluster": NETNS | {"name": "Lab"}}, "[cluster] name ... got 'Lab'"),
     "cluster named like a user": (
         {"cluster": NETNS | {"name": "a-redis"}},
-        "must not end in -redis",
+        "cannot end in ... a-redis",
     ),
     "workers as root": (
         {"workers": {"user": "root"}},
-        '[workers] user = "root": workers run without privileges: name another',
+        '[workers] user ... "root" ... unprivileged ... another user',
     ),
     "workers as the user that has Redis' files": (
         {"workers": {"user": "fl-lab-redis"}},
-        '[workers] user = "fl-lab-redis": the cluster makes that user',
+        '[workers] user ... "fl-lab-redis" ... reserved',
     ),
-    "raft with two hosts": ({"redis": RAFT}, "2 survive no more failures than 1"),
+    "raft with two hosts": ({"redis": RAFT}, "raft ... odd number ... got 2"),
     "raft without a module": (
         {"redis": {**RAFT, "raft_module": ""}, "hosts": HOSTS[:1]},
-        "[redis] raft_module = ''",
+        "[redis] raft_module ... got ''",
     ),
     "raft that does not say which server": (
         {"redis": {"replication": "raft", "raft_module": "/m.so"}, "hosts": HOSTS[:1]},
-        '[redis] raft_server: missing: with replication = "raft" it is the path on the hosts',
+        '[redis] raft_server is required ... replication = "raft" ... path',
     ),
     "raft with checkpoints": (
         {"redis": {**RAFT, "durability": "checkpoint"}, "hosts": HOSTS[:1]},
-        'durability = "checkpoint": has no meaning with replication = "raft"',
+        'durability = "checkpoint" ... cannot be used ... replication = "raft"',
     ),
     "host twice": (
         {"hosts": [*HOSTS, {"name": "h1", "address": "198.18.0.3"}]},
-        "[[hosts]] 3: name = 'h1': already used by host 1",
+        "[[hosts]] 3: ... name 'h1' ... already used by host 1",
     ),
     "address twice": (
         {"hosts": [*HOSTS, {"name": "h3", "address": "198.18.0.2"}]},
-        "[[hosts]] 3: address = '198.18.0.2': already used by host 2",
+        "[[hosts]] 3: ... address '198.18.0.2' ... already used by host 2",
     ),
-    "no address": ({"hosts": [{"name": "h1"}]}, "[[hosts]] h1: address: missing"),
+    "no address": ({"hosts": [{"name": "h1"}]}, "[[hosts]] h1: address is missing"),
     "not an address": (
         {"hosts": [{"name": "h1", "address": "198.18.0.300"}]},
-        "[[hosts]] h1: address = '198.18.0.300': allowed is an IPv4 address",
+        "[[hosts]] h1: address ... '198.18.0.300' ... an IPv4 address",
     ),
     "outside the subnet": (
         {"hosts": [{"name": "h1", "address": "10.0.0.1"}]},
-        "outside [cluster] subnet 198.18.0.0/24",
+        "10.0.0.1 ... outside ... 198.18.0.0/24",
     ),
     "network address": (
         {"hosts": [{"name": "h1", "address": "198.18.0.0"}]},
-        "is the network address",
+        "reserved as the network address",
     ),
     "broadcast address": (
         {"hosts": [{"name": "h1", "address": "198.18.0.255"}]},
-        "is the broadcast address",
+        "reserved as the broadcast address",
     ),
     "switch's address": (
         {"hosts": [{"name": "h1", "address": "198.18.0.254"}]},
-        "is the switch address",
+        "reserved as the switch address",
     ),
     "host named switch": (
         {"hosts": [{"name": "switch", "address": "198.18.0.1"}]},
         "reserved for the cluster's bridge",
     ),
-    "no hosts": ({"hosts": []}, "[[hosts]]: missing"),
+    "no hosts": ({"hosts": []}, "No hosts ... [[hosts]]"),
     "ssh key under netns": (
         {"hosts": [{"name": "h1", "address": "198.18.0.1", "port": 22}]},
-        '[[hosts]] h1: port: allowed only with connection = "ssh"',
+        '[[hosts]] h1: port ... only ... connection = "ssh"',
     ),
-    "a program without a command": ({"programs": [{"name": "node"}]}, "node: command: missing"),
+    "a program without a command": ({"programs": [{"name": "node"}]}, "node: command is missing"),
     "a program's misspelt word": (
         {"programs": [{"name": "node", "command": "node {adress}"}]},
-        "[[programs]] node: command: {adress}: did you mean {address}?",
+        "[[programs]] node: command: ... {adress} ... Did you mean {address}?",
     ),
     "an open quote": (
         {"programs": [{"name": "node", "command": "node '"}]},
-        "[[programs]] node: command: a quote is open",
+        "[[programs]] node: command ... unclosed quote",
     ),
     "a program on no host": (
         {"programs": [{"name": "node", "command": "node", "hosts": ["h3"]}]},
-        '[[programs]] node: hosts: no host "h3": allowed are h1, h2',
+        '[[programs]] node: Unknown host "h3" ... h1, h2',
     ),
     "a program named like a process of ours": (
         {"programs": [{"name": "worker-1", "command": "node"}]},
-        'name = "worker-1": is a process of faultline',
+        '"worker-1" ... reserved',
     ),
     "a program named redis beside ours": (
         {"programs": [{"name": "redis", "command": "node"}]},
-        "choose another, or write counting = false",
+        "reserved ... counting = false",
     ),
     "a host without a command": (
         {"programs": [{"name": "node", "command": {"h1": "node"}}]},
-        "node: command: missing for h2: add command.others",
+        "node: No command ... h2 ... command.others",
     ),
     "an init for no host": (
         {"programs": [{"name": "node", "command": "node", "init": {"other": "make"}}]},
-        'init.other: the program has no host "other": did you mean "others"?',
+        'init.other ... not run on "other" ... Did you mean "others"?',
     ),
     "the address of no host": (
         {"programs": [{"name": "node", "command": "node", "ready": "run:ask {h3}"}]},
-        "node: ready: {h3}: no such host: there are h1, h2",
+        "node: ready: Unknown host {h3} ... h1, h2",
     ),
     **{
         f"the package {entry!r}": (
             {"programs": [{"name": "node", "command": "node", "pip": [entry]}]},
-            "allowed is a list of packages",
+            "must be a list of packages",
         )
         for entry in ("-e.", "a --pre", "a\n--pre", "a==1 --pre", "./a", "a.whl", "a @ file:///a")
     },
     "a number of hosts beside their tables": (
         {"cluster": NETNS | {"hosts": 2}},
-        "[cluster] hosts = 2: there are also [[hosts]] tables",
+        "[cluster] hosts = 2 ... cannot be combined ... [[hosts]] tables",
     ),
     "a number of machines": (
         {"cluster": SSH | {"hosts": 2}, "hosts": None},
-        '[cluster] hosts = 2: with connection = "ssh" each machine needs its [[hosts]] table',
+        "[cluster] hosts = 2 ... SSH ... [[hosts]] table",
     ),
     "more hosts than addresses": (
         {"cluster": NETNS | {"hosts": 6, "subnet": "10.0.0.0/29"}, "hosts": None},
-        "[cluster] hosts = 6: subnet 10.0.0.0/29 has addresses for 5",
+        "[cluster] hosts = 6 ... 10.0.0.0/29 ... 5 hosts",
     ),
     "one table of programs": (
         {"programs": {"name": "node", "command": "node"}},
-        "[programs]: is one table: write [[programs]]",
+        "[programs] must be ... [[programs]]",
     ),
     "nothing to run": (
         {"cluster": NETNS | {"counting": False}},
-        "[cluster] counting = false: nothing would run: add [[programs]]",
+        "[cluster] counting = false ... nothing to run ... [[programs]]",
     ),
     "no identity file": (
         {"cluster": SSH, "hosts": [HOSTS[0] | {"identity_file": "none"}]},
-        "[[hosts]] h1: identity_file = 'none': no such file",
+        "[[hosts]] h1: identity_file ... 'none' ... not found",
     ),
     "no known_hosts": (
         {"cluster": SSH | {"known_hosts": "none"}},
-        "[cluster] known_hosts = 'none': no such file",
+        "[cluster] known_hosts ... 'none' ... not found",
     ),
     "one machine twice": (
         {"cluster": SSH, "hosts": [h | {"ssh_address": "10.0.0.1"} for h in HOSTS]},
-        "[[hosts]] h2: is reached exactly like h1",
+        "[[hosts]] h2 ... same SSH address ... h1",
     ),
     "socket path too long": (
         {"cluster": SSH, "hosts": [HOSTS[0] | {"data": "/" + "d" * 80}]},
-        "allowed are 100: choose a shorter data folder",
+        "limit is 100 ... shorter data directory",
     ),
     "data with a quote": (
         {"cluster": SSH, "hosts": [HOSTS[0] | {"data": "/x'y"}]},
-        "allowed is an absolute path",
+        "must be an absolute path",
     ),
     "quorum": (
         {"workers": {"write_quorum": 3}},
-        "[workers] write_quorum = 3: allowed is an integer from 1 to 2",
+        "[workers] write_quorum ... replicas (2) ... got 3",
     ),
     "quorum of a single": (
         {"workers": {"write_quorum": 2}, "redis": {"replication": "single"}},
-        "from 1 to 1, the number of replicas",
+        "replicas (1) ... got 2",
     ),
     "wait with an even number of hosts": (
         {"redis": {"replication": "wait"}},
-        '[redis] replication = "wait": there are 2 hosts: allowed is an odd number from 3 on',
+        '[redis] replication = "wait" ... odd number ... at least 3 ... got 2',
     ),
     "wait without an append-only file": (
         {"redis": {"replication": "wait", "durability": "none"}, "hosts": THREE},
-        '[redis] durability = "none": allowed is "aof" with replication = "wait"',
+        '[redis] durability must be "aof" ... none ... replication = "wait"',
     ),
     "one port for two": (
         {"redis": {"replication": "wait", "port": 26379}, "hosts": THREE},
-        "[redis] sentinel_port = 26379: is that of Redis",
+        "[redis] sentinel_port ... must differ ... 26379",
     ),
     "quorum of wait": (
         {"redis": {"replication": "wait"}, "workers": {"write_quorum": 4}, "hosts": THREE},
-        "[workers] write_quorum = 4: allowed is an integer from 1 to 3",
+        "[workers] write_quorum ... replicas (3) ... got 4",
     ),
     "fewer workers at most than always": (
         {"workers": {"per_host": 4, "max_per_host": 3}},
-        "[workers] max_per_host = 3: allowed is an integer from 4, which is per_host, to 256",
+        "[workers] max_per_host ... per_host (4) and 256 ... got 3",
     ),
-    "size": ({"job": {"split_size": "16XB"}}, "[job] split_size = '16XB': allowed is"),
+    "size": ({"job": {"split_size": "16XB"}}, "[job] split_size ... got '16XB'"),
     "size where nothing is automatic": (
         {"repair": {"bytes_per_second": "auto"}},
-        "[repair] bytes_per_second = 'auto': allowed is a size from 1B to 1024GiB: a whole number",
+        "[repair] bytes_per_second must be a size ... 1B and 1024GiB ... got 'auto'",
     ),
-    "home of nobody": ({"job": {"credentials": "~no-such-user/env"}}, "no such file"),
-    "too little memory": ({"redis": {"max_memory": "16MB"}}, "or a size from 16MiB to 1024GiB"),
-    "no bytes at all": ({"repair": {"bytes_per_second": 0}}, "[repair] bytes_per_second = 0: "),
+    "home of nobody": ({"job": {"credentials": "~no-such-user/env"}}, "not found"),
+    "too little memory": ({"redis": {"max_memory": "16MB"}}, "or a size between 16MiB and 1024GiB"),
+    "no bytes at all": ({"repair": {"bytes_per_second": 0}}, "[repair] bytes_per_second ... got 0"),
     "repair in the past": (
         {"repair": {"interval_seconds": -1}},
-        "[repair] interval_seconds = -1: allowed is an integer from 0 to 86400",
+        "[repair] interval_seconds ... between 0 and 86400 ... got -1",
     ),
-    "table is no table": ({"redis": 3}, "[redis]: is 3: allowed is a table of keys"),
+    "table is no table": ({"redis": 3}, "[redis] must be a table ... got 3"),
 }
 
 
@@ -241,7 +242,8 @@ def test_refused(case: str, tmp_path: Path) -> None:
         load(write(tmp_path, document))
     assert len(caught.value.problems) == 1
     assert caught.value.problems[0].startswith(f"{tmp_path}/inventory.toml: ")
-    assert expected in caught.value.problems[0]
+    for fact in expected.split(" ... "):
+        assert fact in caught.value.problems[0]
 
 
 def test_all_problems_at_once(tmp_path: Path) -> None:
@@ -263,12 +265,12 @@ def test_not_toml(text: str, tmp_path: Path) -> None:
 def test_a_table_that_is_there_twice(tmp_path: Path) -> None:
     path = tmp_path / "twice.toml"
     path.write_text("[redis]\nport = 7000\n[workers]\n[redis]\n")
-    with pytest.raises(InventoryError, match=r"TOML: .*redis.* twice \(at line 4, "):
+    with pytest.raises(InventoryError, match=r"TOML.*redis.* twice \(at line 4, "):
         load(path)
 
 
 def test_missing_file(tmp_path: Path) -> None:
-    with pytest.raises(InventoryError, match="no such file"):
+    with pytest.raises(InventoryError, match="does not exist"):
         load(tmp_path / "none.toml")
 
 
@@ -284,7 +286,7 @@ def test_defaults_and_names(tmp_path: Path) -> None:
     assert (inventory.repair.interval_seconds, inventory.repair.bytes_per_second) == (5, 8 << 20)
     assert inventory.repairing == inventory.hosts
     assert (inventory.workers.per_host, inventory.workers.max_per_host) == (2, 2)
-    with pytest.raises(KeyError, match="did you mean"):
+    with pytest.raises(KeyError, match="Did you mean"):
         inventory.host("h22")
 
 

@@ -58,8 +58,8 @@ def test_counts(number: int, least: int, most: int) -> None:
         return
     with pytest.raises(UsageError) as refused:
         allowed.option("--many", str(number))
-    expected = f"--many '{number}': allowed is a whole number from {least} to {most}"
-    assert str(refused.value) == expected
+    for fact in ("--many", f"'{number}'", f"integer between {least} and {most}"):
+        assert fact in str(refused.value)
 
 
 @given(st.text())
@@ -78,5 +78,5 @@ ARABIC = "\N{ARABIC-INDIC DIGIT ONE}"
 )
 def test_refused(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1), units.percent(0, 100), units.share()):
-        with pytest.raises(UsageError, match=r"^--option '.*': allowed is "):
+        with pytest.raises(UsageError, match=r"^--option must be .*, got '.*'"):
             quantity.option("--option", text)

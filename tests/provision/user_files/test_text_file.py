@@ -22,9 +22,9 @@ def test_one_text_however_it_is_saved(encoding: str, newline: str, tmp_path: Pat
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        ("a = 1\n# Höhe".encode("cp1252"), "line 2: byte 0xf6 is not UTF-8: save the file again"),
-        ("a = 1".encode("utf-16-le"), "line 1: has a NUL byte, as UTF-16 without"),
-        ("a = 1".encode("utf-16")[:-1], "line 1: byte 0x31 is not UTF-16: save the file again"),
+        ("a = 1\n# Höhe".encode("cp1252"), "line 2: Byte 0xf6 .* UTF-8.* Save"),
+        ("a = 1".encode("utf-16-le"), "line 1: .*NUL byte.* UTF-16"),
+        ("a = 1".encode("utf-16")[:-1], "line 1: Byte 0x31 .* UTF-16.* Save"),
     ],
 )
 def test_no_unicode(content: bytes, reason: str, tmp_path: Path) -> None:
@@ -36,7 +36,7 @@ def test_no_unicode(content: bytes, reason: str, tmp_path: Path) -> None:
 
 def test_a_mistake_in_toml_is_shown() -> None:
     # Given a no-break space, which nobody sees
-    with pytest.raises(UsageError, match=r"x.toml: .* line 2, column 4\): 'b =\\xa01'"):
+    with pytest.raises(UsageError, match=r"x.toml .* line 2, column 4\): 'b =\\xa01'"):
         parse_toml("a = 1\nb =\xa01\n", "x.toml")
 
 
@@ -57,9 +57,9 @@ def test_credentials_without_what_shells_need(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("[default]", "is not NAME=VALUE"),
-        ("KEY='hidden", "KEY: text follows the closing quote, or there is none"),
-        ("KEY='hidden' word", "KEY: text follows the closing quote, or there is none"),
+        ("[default]", "Expected NAME=VALUE"),
+        ("KEY='hidden", ".*KEY.* closing quote"),
+        ("KEY='hidden' word", ".*KEY.* closing quote"),
     ],
 )
 def test_credentials_that_may_mean_two_things(line: str, reason: str, tmp_path: Path) -> None:

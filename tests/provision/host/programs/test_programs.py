@@ -63,7 +63,7 @@ def test_a_program_from_its_begin_to_its_end(tmp_path: Path, kind: str) -> None:
         cluster.fab("wait-ready")
         assert starts(cluster, "h2") == ["h2 of 198.18.0.1:7000"] * 2
         cluster.fab("pause", "--process", "node", "--host", "h1")
-        assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
+        assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "paused"}
         cluster.fab("wait-ready", "--timeout", "0", code=1)
         cluster.fab("resume")
         cluster.fab("stop", "--all", "--for", "0.5")
@@ -78,7 +78,8 @@ def test_a_program_from_its_begin_to_its_end(tmp_path: Path, kind: str) -> None:
         assert starts(cluster, "h1") == ["h1 of 198.18.0.2:7000"]
 
         refused = cluster.fab("start-job", "--input", "/etc/passwd", code=2).stderr
-        assert "counting = false: this cluster has no Redis" in refused
+        assert "counting = false" in refused
+        assert "no Redis" in refused
         folder = cluster.folder("h1")
         cluster.fab("destroy", "--yes")
         assert not folder.exists()
@@ -89,14 +90,14 @@ def test_a_program_that_does_not_start(tmp_path: Path) -> None:
     programs = [{"name": "node", "command": "pyton3 node.py", "files": ["missing"]}]
     with netns_cluster(tmp_path, hosts=1, programs=programs) as cluster:
         cluster.edit(lambda document: document["cluster"].update(counting=False))
-        assert f"{tmp_path}/missing: no such file" in cluster.fab("provision", code=1).stdout
+        assert f"{tmp_path}/missing does not exist" in cluster.fab("provision", code=1).stdout
         # Root may read more than the user who put a link there.
         (tmp_path / "missing").symlink_to("/etc/shadow")
-        assert "leads out of the inventory's folder" in cluster.fab("provision", code=1).stdout
+        assert "points outside" in cluster.fab("provision", code=1).stdout
         (tmp_path / "missing").unlink()
         (tmp_path / "missing").touch()
         said = cluster.fab("provision", code=1).stdout
-        assert "could not get node ready: pyton3: no such program on this host" in said
+        assert "Could not bring up node: pyton3: no such program on this host" in said
 
 
 #: Its check prints who runs it and where, and asks whether the other program runs.
@@ -141,7 +142,7 @@ def test_programs_that_differ_and_need_each_other(tmp_path: Path) -> None:
         (watcher / "hold").touch()
         reason = cluster.json("status", code=1)["hosts"]["h1"]["not_ready"]["sentinel"]
         user = cluster.inventory.worker_user
-        assert reason.startswith(f"its check ends with exit code 1: no {user} h1 {watcher}")
+        assert f"exit code 1: no {user} h1 {watcher}" in reason
         cluster.fab("restart", "--empty")
         poll(lambda: (watcher / "h1.conf").read_text() == "shipped\nstarted\n")
 
@@ -157,13 +158,13 @@ def test_a_program_that_needs_a_package(tmp_path: Path, monkeypatch: pytest.Monk
 
         cluster.edit(lambda document: document["cluster"].update(counting=False))
         write(command="python3 node.py {host} {address} > log")
-        assert "write sh -c '...'" in cluster.fab("provision", code=2).stderr
+        assert "sh -c '...'" in cluster.fab("provision", code=2).stderr
         write(command="python3 node.py {host} {address}")
         said = cluster.fab("provision", code=1).stdout
-        assert "ends at each start" in said
+        assert "keeps exiting" in said
         assert "ModuleNotFoundError: No module named 'colours'" in said
-        assert "python3 is the system's" in said
-        assert 'write pip = ["colours"]' in said
+        assert "the system's packages" in said
+        assert 'Set pip = ["colours"]' in said
 
         write(pip=["colors"])
         assert 'node: pip = ["colors"]: ' in cluster.fab("provision", code=1).stdout

@@ -79,7 +79,7 @@ def test_a_linked_folder_is_sent_or_refused(node: Node) -> None:
     link = node.source / "lib/more"
     link.symlink_to("../common")
     assert sent(node, "run", "lib") == ["lib", "lib/more", "lib/more/a"]
-    for target, reason in {".": "a folder that contains it", "../../state": "leads out"}.items():
+    for target, reason in {".": "parent directories", "../../state": "points outside"}.items():
         link.unlink()
         link.symlink_to(target)
         with pytest.raises(PreconditionError, match=reason):
