@@ -46,7 +46,7 @@ def test_counts_outlast_each_move(tmp_path: Path) -> None:
         large = folder / "jobs/large"
         large.write_bytes(b"x" * (60 << 20))
         give_disks(cluster, "64MiB")
-        assert "[cluster] disk" in cluster.fab("provision", code=1).stdout
+        assert "Set disk =" in cluster.fab("provision", code=1).stdout
         assert cluster.all_run("h1")
         large.unlink()
         provision_keeps_all()
