@@ -1,14 +1,14 @@
-"""Groups with CPU limits by command line, as root.
+"""Manage cgroups and their CPU limits from the command line. Run this as root.
 
     python -m cgroups exec --group lab/h1/worker-0 --user fl-lab -- COMMAND...
     python -m cgroups set lab/h1/worker-0 50      # percent of one core, or max
     python -m cgroups get lab/h1/worker-0
-    python -m cgroups probe lab/h1/worker-0       # measure the CPU time it gets, as JSON
-    python -m cgroups remove lab/h1               # with all groups below
-    python -m cgroups rehearse trial              # test a limit in a temporary group of this name
+    python -m cgroups probe lab/h1/worker-0       # measure its CPU share and print JSON
+    python -m cgroups remove lab/h1               # also removes nested groups
+    python -m cgroups rehearse trial              # test a limit in a temporary group named "trial"
 
-Exit codes: 0 done, 1 refused by the kernel, 2 wrong usage. `exec` exits with
-its command's code.
+The exit code is 0 on success, 1 if the kernel rejects the operation, and 2 for
+a usage error. `exec` returns the exit code of COMMAND.
 """
 
 from __future__ import annotations
@@ -59,7 +59,9 @@ def manage(verb: str, group: str, rest: list[str]) -> int:
             case "rehearse", []:
                 tree.self_test(group)
             case _:
-                raise ValueError(f"{verb} {' '.join(rest)}: `python -m cgroups` shows the usage")
+                raise ValueError(
+                    f"Wrong number of arguments for {verb}. Run `python -m cgroups` for usage."
+                )
     except ValueError as error:
         sys.stderr.write(f"{error}\n")
         return 2
@@ -79,7 +81,10 @@ def percent(text: str) -> float | None:
     except ValueError:
         value = 0.0
     if not 1 <= value <= maximum:
-        raise ValueError(f"{text}: allowed is {NO_LIMIT}, or 1 to {maximum} percent of one core")
+        raise ValueError(
+            f"The limit must be {NO_LIMIT!r} or between 1 and {maximum} (percent of one core), got"
+            f" {text!r}."
+        )
     return value
 
 

@@ -26,7 +26,9 @@ def enter(group: str) -> bool:
     try:
         hierarchy().enter(group, os.getpid())
     except (GroupError, OSError) as error:
-        sys.stderr.write(f"runs outside its group, cannot be slowed down: {error}\n")
+        sys.stderr.write(
+            f"This process runs outside its cgroup and cannot be slowed down. {error}\n"
+        )
         sys.stderr.flush()
         return False
     if group.rpartition("/")[2].startswith("worker-"):

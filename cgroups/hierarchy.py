@@ -64,7 +64,10 @@ class Hierarchy(ABC):
     def path(self, group: str) -> Path:
         """Return the group's folder. Raises GroupError for a name that could leave the tree."""
         if not NAME.fullmatch(group):
-            raise GroupError(f"group {group!r}: allowed are names of a-z, 0-9, _ . - joined by /")
+            raise GroupError(
+                f"Invalid group name {group!r}. Use lowercase letters, digits, '_', '.' and '-',"
+                " with '/' between levels."
+            )
         cluster, _, rest = group.partition("/")
         return self.base(cluster) / rest if rest else self.base(cluster)
 
@@ -123,12 +126,14 @@ class Hierarchy(ABC):
                 return False
             except OSError as error:
                 if error.errno not in (errno.EBUSY, errno.ENOTEMPTY):
-                    raise GroupError(f"{path}: {error.strerror}") from error
+                    raise GroupError(f"Cannot remove {path}: {error.strerror}") from error
                 if time.monotonic() >= deadline:
                     if seconds == 0:  # another host of the cluster has just created a group in it
                         return False
                     pids = " ".join(map(str, self._pids(path)))
-                    raise GroupError(f"{path}: still in use: end its processes {pids}") from error
+                    raise GroupError(
+                        f"{path} is still in use. Stop these processes: {pids}"
+                    ) from error
                 time.sleep(POLL_SECONDS)
 
     def _pids(self, path: Path) -> list[int]:
@@ -150,14 +155,14 @@ class Hierarchy(ABC):
         try:
             self._mkdir(path)
         except OSError as error:
-            raise GroupError(f"{path}: cannot be made: {error.strerror}") from error
+            raise GroupError(f"Cannot create {path}: {error.strerror}") from error
 
     def _write(self, path: Path, text: str) -> None:
         """Write the text in one call, as the kernel demands. Raises GroupError."""
         try:
             self._put(path, text)
         except OSError as error:
-            raise GroupError(f"{path}: cannot write {text!r}: {error.strerror}") from error
+            raise GroupError(f"Cannot write {text!r} to {path}: {error.strerror}") from error
 
     def _put(self, path: Path, text: str) -> None:
         descriptor = os.open(path, os.O_WRONLY)

@@ -27,7 +27,7 @@ class Signals(Hierarchy):
     def _require_own(self) -> None:
         with suppress(FileNotFoundError):
             if self.root.lstat().st_uid != os.geteuid():
-                raise GroupError(f"{self.root}: belongs to another user: have it removed")
+                raise GroupError(f"{self.root} belongs to another user. Ask them to remove it.")
 
     def limit(self, group: str) -> float | None:
         return slowing.limit(self.path(group))
@@ -45,7 +45,7 @@ class Signals(Hierarchy):
         slowing.start(path)  # its loop may have been killed
         process = processes.look(pid)
         if not process.start:
-            raise GroupError(f"{path}: cannot take {pid}: {os.strerror(errno.ESRCH)}")
+            raise GroupError(f"Cannot move process {pid} to {path}: {os.strerror(errno.ESRCH)}")
         (path / members.file_name(process)).touch()
 
     def throttled(self, group: str) -> int:

@@ -86,7 +86,7 @@ class V2(Hierarchy):
             except OSError as error:
                 if error.errno != errno.EBUSY or time.monotonic() > deadline:
                     raise GroupError(
-                        f"{control}: cannot write {step!r}: {error.strerror}"
+                        f"Cannot write {step!r} to {control}: {error.strerror}"
                     ) from error
                 time.sleep(POLL_SECONDS)
 
@@ -99,7 +99,9 @@ class V2(Hierarchy):
             except ProcessLookupError:  # it has ended
                 continue
             except OSError as error:
-                raise GroupError(f"{path / LEAF}: cannot take {pid}: {error.strerror}") from error
+                raise GroupError(
+                    f"Cannot move process {pid} to {path / LEAF}: {error.strerror}"
+                ) from error
 
 
 def can_limit(root: Path) -> bool:

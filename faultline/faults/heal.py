@@ -13,6 +13,7 @@ from provision.agent.programs.lifecycle import ALL_PROGRAMS
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list
 from provision.reporting.result import Listener
 
 CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
@@ -24,9 +25,12 @@ def heal(
     """End the faults with these IDs; without any, all partitions, or ``every`` fault."""
     for name in ids:
         if not any(kind.owns(name) for kind in KINDS.values()):
-            raise UsageError(f"--only {name!r}: an id as `fab status` shows it: partition-1a2b3c")
+            raise UsageError(
+                f"--only must be a fault ID such as partition-1a2b3c, got {name!r}. Run"
+                " `fab status` to list the active faults."
+            )
     if ids and every:
-        raise UsageError("--only and --all exclude each other: choose one")
+        raise UsageError("--only and --all cannot be used together.")
     report = FaultReport(listener, Healed(healed=[]))
     request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
     with Hosts(inventory) as hosts:
@@ -34,15 +38,19 @@ def heal(
         ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
         for host, fault in ended:
             report.answer["healed"].append(Gone(id=fault["id"], host=host))
-            report.say(f"{host}: ended {fault['id']}: {fault['text']}")
+            report.say(f"{host}: healed {fault['id']} ({fault['text']})")
         if failed := [host.name for host in inventory.hosts if host.name not in by_host]:
             report.answer["not_healed"] = failed
-        if not ended:
-            where = f" on the hosts that answer (not {', '.join(failed)})" if failed else ""
-            none = "no fault is" if every else "no partition is"
-            report.say(
-                f"{','.join(ids) + ' is not' if ids else none} in force{where}: nothing to end"
-            )
+        if by_host and not ended:
+            if ids:
+                state = f"{format_list(ids)} {'is' if len(ids) == 1 else 'are'} not active"
+            else:
+                state = "No fault is active" if every else "No partition is active"
+            if failed:
+                report.say(f"{state} on {format_list(by_host, 'or')}.")
+                report.say(f"Faults may still be active on {format_list(failed)}.")
+            else:
+                report.say(f"{state}, so there is nothing to heal.")
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {inventory.redis.port, *(port for _, f in ended for port in f["ports"])}
             _prove(hosts, report, sorted(ports), by_host)
@@ -67,6 +75,6 @@ def _prove(
         report.fail(host, NoEffectError(reason))
     report.answer["reachable"] = not (missing or failed)
     if left:
-        report.say(f"still in force: {', '.join(left)}")
+        report.say(f"Still active: {', '.join(left)}")
     if report.answer["reachable"]:
-        report.say("every host reaches every other")
+        report.say("All hosts can reach each other.")

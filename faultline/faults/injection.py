@@ -18,6 +18,7 @@ from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory.model import Host
 from provision.named_inventory import named_hosts
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list
 from provision.reporting.result import Result
 
 T = TypeVar("T")
@@ -41,7 +42,7 @@ class Injection(FaultReport[A]):
         self.sent: list[str] = []  # the IDs of the faults that may be active
         if seed is not None:
             answer["seed"] = seed
-            self.say(f"chosen at random; repeat it with: --random --seed {seed}")
+            self.say(f"Picked a random target. Use --random --seed {seed} to pick it again.")
 
     def __enter__(self) -> Self:
         return self
@@ -90,9 +91,9 @@ class Injection(FaultReport[A]):
         if not self.listener.is_person or self.targets[0].program != "worker":
             return
         if may_count(self.hosts):
-            self.say("see each worker's speed: fab status")
+            self.say("Run `fab status` to see each worker's throughput.")
         else:
-            self.say("no job is running, so workers have nothing to count: fab start-job")
+            self.say("No job is running, so the workers are idle. Start one with `fab start-job`.")
 
 
 class LastingInjection(Injection[Begun]):
@@ -110,7 +111,8 @@ class LastingInjection(Injection[Begun]):
         for target in orders if dry_run else self.begun:
             order = orders[target]
             self.answer["faults"].append(entry(order, target.host.name))
-            self.say(f"{target.label}: {'would be ' * dry_run}{order.text} for {self.seconds:g} s")
+            state = f"would be {order.text}" if dry_run else order.text
+            self.say(f"{target.label}: {state} for {self.seconds:g} s")
 
     def finish(self) -> Result[Begun]:
         """Say how to end it sooner, and return the result."""
@@ -118,9 +120,14 @@ class LastingInjection(Injection[Begun]):
             first, *more = self.begun
             process = f" --process {first.program}" if self.kind.program == ANY else ""
             options = "" if more else f" {first.options}"
-            self.say(f"ends by itself; sooner with: fab {self.kind.ends}{process}{options}")
+            self.say(heal_hint(self.seconds, f"{self.kind.ends}{process}{options}"))
             self.tell_of_work()
         return self.result()
+
+
+def heal_hint(seconds: float, command: str) -> str:
+    """Return the message that says when a fault expires and how to heal it early."""
+    return f"Heals automatically after {seconds:g} s. Run `fab {command}` to end it now."
 
 
 def entry(order: StartFault, host: str) -> Lasting:
@@ -147,7 +154,7 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
         processes = fault.send(orders)
         for target, (pid, _) in processes.items():
             fault.answer["killed"].append(Hit(host=target.host.name, target=target.name, pid=pid))
-            fault.say(f"{target.label}: process {pid} {orders[target].text}; it is started again")
+            fault.say(f"{target.label}: process {pid} {orders[target].text}, restarting")
         if processes:
             fault.tell_of_work()
         return fault.result()
@@ -162,7 +169,8 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
         affected = list(dict.fromkeys(target.host for target in targets))
         names = [target.name for target in targets]
     if request.dry_run:
-        report.say(f"would end {kind.name} on {', '.join(host.name for host in affected)}")
+        where = format_list(host.name for host in affected)
+        report.say(f"Would heal {kind.name} faults on {where}.")
         return report.result()
     ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
     with Hosts(request.inventory) as hosts:
@@ -181,7 +189,7 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
                     f" `fab heal --only {left['id']}` to end it."
                 )
     if not report.answer["healed"] and not report.errors:
-        report.say(f"no {kind.name} is in force there: nothing to end")
+        report.say(f"No matching {kind.name} fault is active, so there is nothing to heal.")
     return report.result()
 
 

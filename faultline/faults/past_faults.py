@@ -32,7 +32,8 @@ def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[F
         listener.warn(f"{name}: {reason}")
     found = sorted((f for of, _ in by_host.values() for f in of), key=lambda f: float(f["began"]))
     ended = sorted((e for _, of in by_host.values() for e in of), key=lambda e: e["at"])
-    none = [f"no fault in the last {seconds:g} s{' on the hosts that answer' if errors else ''}"]
+    where = " on the reachable hosts" if errors else ""
+    none = [f"No faults in the last {seconds:g} s{where}."]
     texts = [*(lines(found, _time_of_day) or none), *exit_lines(ended, _time_of_day)]
     return Result(Faults(faults=found, exits=ended, errors=errors), texts, reasons(errors))
 
@@ -44,7 +45,7 @@ def _time_of_day(at: float) -> str:
 def exit_lines(ended: Iterable[Exit], clock: Callable[[float], str]) -> list[str]:
     """Describe exits, a line each. `clock` formats seconds since the epoch."""
     return [
-        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']}; no fault caused that"
+        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']} (not caused by a fault)"
         for one in ended
     ]
 
@@ -54,7 +55,7 @@ def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> li
     texts = []
     for fault in faults:
         began, ended = fault["began"], fault["ended"]
-        end = "in force" if ended is None else "" if ended == began else f"until {clock(ended)}"
+        end = "still active" if ended is None else "" if ended == began else f"until {clock(ended)}"
         target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
         texts.append(
             f"{clock(began)}  {fault['host']}{target}: {fault['text']}, {end}".rstrip(", ")

@@ -10,6 +10,7 @@ from provision.connect.agent import AgentError
 from provision.connect.contract import CommandFailed
 from provision.connect.hosts import divided
 from provision.reporting.exit_codes import Interrupted
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
 
 A = TypeVar("A", bound=Answer)
@@ -30,7 +31,8 @@ class FaultReport(Generic[A]):
 
     def fail(self, where: str, error: Exception) -> None:
         """Note an error. The result has failed if the target refused; else it is unknown."""
-        reason = str(error).removeprefix(f"{where}: ")
+        host = where.partition(" ")[0]  # `where` is "h1" or "h1 redis"
+        reason = str(error).removeprefix(f"{host}: ")
         if isinstance(error, AgentError):
             reason = error.reason
         elif not isinstance(error, CommandFailed | NoEffectError):
@@ -49,8 +51,8 @@ class FaultReport(Generic[A]):
         return results
 
     def result(self) -> Result[A]:
-        reason = "; ".join(f"{e['target']}: {e['error']}" for e in self.errors)
-        return Result(self.answer, (), reason, reason * self._is_unknown)
+        reason = " ".join(f"{e['target']}: {sentence(e['error'])}" for e in self.errors)
+        return Result(self.answer, (), reason, reason if self._is_unknown else "")
 
 
 def interrupted(ids: Iterable[str]) -> Interrupted:

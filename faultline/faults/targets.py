@@ -77,9 +77,9 @@ def select(
     else:
         matching = _matching(request, request.process if program == ANY else program, with_extra)
     if request.all and request.random:
-        raise UsageError("--all and --random exclude each other: choose one")
+        raise UsageError("--all and --random cannot be used together.")
     if request.seed is not None and not request.random:
-        raise UsageError("--seed: allowed with --random only")
+        raise UsageError("--seed requires --random.")
     if request.all:
         return matching, None
     if request.random:
@@ -106,7 +106,7 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
         name = "worker"
     name = name or (inventory.programs[0].name if len(inventory.programs) == 1 else "")
     if not name:
-        raise UsageError(f"--process is missing: there are {', '.join(known)}")
+        raise UsageError(f"--process is required. Choose from: {', '.join(known)}.")
     program, _, number = name.partition("-")
     if request.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
@@ -118,7 +118,7 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
             numbers = [allowed.option("--worker", str(worker).removeprefix("worker-"))]
         return [Target(inventory, host, f"worker-{n}") for host in hosts for n in numbers]
     if name not in known:
-        raise UsageError(f"--process {name}: there is none: {nearest(name, known)}")
+        raise UsageError(f"--process {name} does not match any process. {nearest(name, known)}")
     hosts = [host for host in inventory.hosts if name in names[host]]
     return [
         Target(inventory, h, name) for h in named_hosts(inventory, "--host", request.host, hosts)

@@ -8,6 +8,7 @@ from faultline.jobs.state.job_state import ask, job_state, latest
 from faultline.wc_client.drift import missing_text
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
+from provision.reporting.formats import format_list
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
 #: manual repair, what they commit in these seconds would be missing after the next read repair.
@@ -29,10 +30,14 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}
     unknown = [host.name for host in inventory.replicas if host.name not in job.missing]
     if text := missing_text(job.missing):
-        report.say(f"the replicas of {job.name} still differ:\n  {text}")
-        who = "they stay so until" if job.manual_repair else "they repair themselves; at once with"
-        report.say(f"{who}: fab read-repair")
+        report.say(f"The replicas of {job.name} still differ:\n  {text}")
+        if job.manual_repair:
+            report.say("Run `fab read-repair` to reconcile them.")
+        else:
+            report.say(
+                "They will converge automatically. Run `fab read-repair` to repair them now."
+            )
     elif not unknown:
-        report.say(f"no replica misses a split of {job.name}")
+        report.say(f"No replica is missing any splits of {job.name}.")
     if unknown:
-        report.say(f"not compared: {', '.join(unknown)}; see: fab read-repair --check")
+        report.say(f"Could not compare {format_list(unknown)}. Run `fab read-repair --check`.")

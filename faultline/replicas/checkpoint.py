@@ -14,10 +14,10 @@ from provision.reporting.result import Result, reasons
 
 #: The use of an extra checkpoint, by the inventory's durability.
 MEANING = {
-    "none": "durability = none: a Redis that is killed comes back with this checkpoint",
-    "checkpoint": "a Redis that is killed now comes back with this checkpoint",
-    "aof": "durability = aof: this is a copy, redis/dump.rdb, which Redis does not read: if it is"
-    " killed, it comes back with its append-only file",
+    "none": "Even with durability = none, Redis will restart from this checkpoint if killed.",
+    "checkpoint": "If Redis is killed now, it will restart from this checkpoint.",
+    "aof": "With durability = aof, this checkpoint (redis/dump.rdb) is only a backup. If Redis is"
+    " killed, it will restart from its append-only file.",
 }
 
 
@@ -32,8 +32,8 @@ class Checkpoints(TypedDict):
 def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
     if inventory.redis.durability not in MEANING:
         raise UsageError(
-            f'replication = "{inventory.redis.replication}": there are no checkpoints, as every'
-            " write is in the log of most nodes before it is acknowledged"
+            f'There are no checkpoints with replication = "{inventory.redis.replication}", because'
+            " a majority of the nodes log every write before it is acknowledged."
         )
     with JobHosts(inventory) as cluster:
         # No timeout: large checkpoints take long.
@@ -48,7 +48,9 @@ def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoint
         else:
             taken[name] = {key: value for key, value in answer.items() if key != "error"}
     meaning = MEANING[inventory.redis.durability]
-    lines = [f"{name}: checkpoint: {format_checkpoint(figures)}" for name, figures in taken.items()]
-    lines += [f"{name}: the checkpoint failed: {reason}" for name, reason in failed.items()]
+    lines = [f"{name}: checkpoint saved ({format_checkpoint(one)})" for name, one in taken.items()]
+    lines += [f"{name}: checkpoint failed: {reason}" for name, reason in failed.items()]
+    if taken:
+        lines.append(meaning)
     result = Checkpoints(checkpoints=taken, failed=failed, meaning=meaning)
-    return Result(result, [*lines, *[meaning] * bool(taken)], reasons(failed))
+    return Result(result, lines, reasons(failed))

@@ -58,7 +58,7 @@ def _check(cluster: JobHosts, host: Host, place: Place) -> None:
     for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
         command = f"test {test} {shlex.quote(str(path))}"
         if cluster.connector(host).run(command, check=False).exit_code != 0:
-            raise HostError(host.name, f"{path} is not there (run: fab provision)")
+            raise HostError(host.name, f"{path} is missing. Run `fab provision`.")
 
 
 def _enter(inventory: Inventory, host: Host) -> str:
@@ -80,16 +80,16 @@ def explain(place: Place, job: str, shell: str) -> str:
     """
     first = f"    {shell}\n" if shell else ""
     return f"""\
-Redis of {place["host"]}: {place["socket"]}
-Only root, or the user who made the hosts, can open this socket.
-The user {USER} may read, and do nothing else.
+Redis on {place["host"]}: {place["socket"]}
+Only root and the user who created the hosts can open this socket.
+The Redis user "{USER}" has read-only access.
 
 {first}    export REDISCLI_AUTH=$(cat {place["password_file"]})
     redis-cli -s {place["socket"]} --user {USER} hkeys wc:jobs
     redis-cli -s {place["socket"]} --user {USER} \\
         zrevrange '{{{job}}}:counts' 0 9 withscores
 
-From Python, in the same shell, with the package redis:
+Or from Python, in the same shell (requires the redis package):
 
     import os, redis
     r = redis.Redis(unix_socket_path="{place["socket"]}", username="{USER}",

@@ -14,7 +14,7 @@ from faultline.wc_client.host_file import host_file
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError, UsageError
-from provision.reporting.formats import format_size, plural
+from provision.reporting.formats import format_list, format_size, plural
 from provision.reporting.result import Listener, Result, reasons
 from provision.user_files import user_file
 
@@ -40,7 +40,9 @@ def merge(
         if not answer["jobs"] and (name := _stored_name(cluster, job)) != job:
             answer = repair_replicas(cluster, name, sources, targets, check=False)
     if job and not answer["jobs"]:
-        raise UsageError(f"--job {job!r}: no replica that answers knows such a job")
+        raise UsageError(
+            f"No reachable replica has a job named {job!r}. Run `fab jobs` to list them."
+        )
     lines = _between_lines(answer, sources, targets)
     verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
     return Verdict(verdict, "").result(answer, lines)
@@ -48,19 +50,20 @@ def merge(
 
 def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Transfer]:
     if path.is_dir() or not path.parent.is_dir():
-        raise UsageError(f"--file {str(path)!r}: allowed is a file in a folder that exists")
+        raise UsageError(f"--file must be a file in an existing directory, got {str(path)!r}.")
     user_file.require_regular(path)
     host = inventory.host(source)
     with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
         words = ("export", "--job", _stored_name(cluster, job), "--out", remote.path)
         answer: Transfer = cluster.ask(host, *words, timeout=None)
         if len(content := remote.get()) != answer["bytes"]:
-            raise HostError(source, f"sent {len(content)} bytes of a file of {answer['bytes']}")
+            reason = f"Received {len(content)} bytes of the state file, expected {answer['bytes']}."
+            raise HostError(source, reason)
         user_file.write(path, content)
     jobs = ", ".join(answer["jobs"])
-    lines = [f"{jobs}: {plural(answer['dots'], 'dot')} of {source} written to {path}"]
+    lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
     if without := answer.get("without_deltas"):
-        lines.append(f"not written, as their counts cannot be merged: {', '.join(without)}")
+        lines.append(f"Skipped {format_list(without)}, whose counts cannot be merged.")
     return Result(answer | {"file": str(path)}, lines)
 
 
@@ -68,7 +71,7 @@ def merge_file(
     inventory: Inventory, job: str, path: Path, targets: Sequence[str], listener: Listener
 ) -> Result[Transfer]:
     if not path.is_file():
-        raise UsageError(f"--import {str(path)!r}: no such file")
+        raise UsageError(f"--import must be an existing file, got {str(path)!r}.")
     with _with_file(inventory, path) as cluster:
         results = _import_file(cluster, path, targets, _stored_name(cluster, job))
     good = {n: result for n, result in results.items() if not isinstance(result, HostError)}
@@ -102,21 +105,21 @@ def _with_file(inventory: Inventory, path: Path) -> Iterator[JobHosts]:
 
 def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
     """Describe a merge between replicas, in lines of text."""
-    from_, to = ", ".join(sources), ", ".join(targets)
+    from_, to = format_list(sources), format_list(targets)
     jobs = ", ".join(answer["jobs"]) or "no job yet"
-    copied = plural(answer["copied"], "dot")
-    lines = [f"{jobs}: copied {copied} from {from_} to {to}, {format_size(answer['bytes'])}"]
+    copied = plural(answer["copied"], "split")
+    lines = [f"{jobs}: copied {copied} from {from_} to {to} ({format_size(answer['bytes'])})"]
     if answer["unreachable"]:
         lines += unreachable_lines(answer, "merge")
     elif answer["left"]:
-        lines.append(f"{plural(answer['left'], 'dot')} could not be copied; merge again")
+        lines.append(f"{plural(answer['left'], 'split')} could not be copied. Run the merge again.")
     else:
-        lines.append(f"{to}: nothing of {from_} is missing there")
-    replicas = ", ".join(dict.fromkeys([*sources, *targets]))
+        lines.append(f"Every split on {from_} is now also on {to}.")
+    replicas = format_list(dict.fromkeys([*sources, *targets]))
     if answer["agreed"]:
-        lines.append(f"{replicas} hold the same")
+        lines.append(f"The counts on {replicas} are identical.")
     elif not answer["unreachable"]:  # else nobody knows
-        lines.append(f"{replicas} differ")
+        lines.append(f"The counts on {replicas} differ.")
     return lines
 
 
@@ -159,11 +162,9 @@ def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
     """Describe the merge of a file, in lines of text."""
     lines = []
     for name, answer in answers.items():
-        left = f"; {plural(answer['left'], 'dot')} of the file could not be merged"
-        lines.append(
-            f"{name}: {', '.join(answer['jobs'])}: copied {plural(answer['copied'], 'dot')} from "
-            f"{path}{left if answer['left'] else ', nothing more of it is missing'}"
-        )
+        jobs, copied = ", ".join(answer["jobs"]), plural(answer["copied"], "split")
+        left = f"{answer['left']:,} could not be merged" if answer["left"] else "none left to merge"
+        lines.append(f"{name}: copied {copied} of {jobs} from {path} ({left})")
     if not _agree(answers) and len(answers) > 1:
-        lines.append(f"{', '.join(answers)} differ; fab read-repair makes them equal")
+        lines.append(f"{format_list(answers)} differ. Run `fab read-repair` to reconcile them.")
     return lines

@@ -14,9 +14,11 @@ from provision.reporting.formats import (
     columns,
     format_duration,
     format_inputs,
+    format_list,
     format_size,
     plural,
     printable,
+    sentence,
     short_digest,
 )
 from provision.reporting.result import Listener, Result
@@ -53,7 +55,7 @@ def read_repair(
         with listener.activity() as report:
             report("comparing the replicas" if check else "comparing and repairing the replicas")
             answer = repair_replicas(cluster, job, sources, targets, check=check)
-    without_tables = "; ".join(repair_lines(answer | {"before": {}}, check=check))
+    without_tables = " ".join(map(sentence, repair_lines(answer | {"before": {}}, check=check)))
     failed = "" if answer["converged"] else without_tables
     return Result(answer, repair_lines(answer, check=check), failed)
 
@@ -121,11 +123,16 @@ def unreachable_lines(answer: Repair, verb: str) -> list[str]:
     lines = []
     if len(sides := answer.get("sides", ())) > 1:
         named = " | ".join(", ".join(side) for side in sides)
-        lines.append(f"the network is cut into the sides {named}; fab heal, then {verb} again")
-    if silent := ", ".join(answer.get("silent", answer["unreachable"])):
-        lines.append(f"unreachable: {silent}; {verb} again when it is back")
+        lines.append(f"The network is partitioned ({named}). Run `fab heal`, then {verb} again.")
+    if silent := answer.get("silent", answer["unreachable"]):
+        is_, it = ("is", "it") if len(silent) == 1 else ("are", "they")
+        lines.append(
+            f"{format_list(silent)} {is_} unreachable. Retry the {verb} when {it} {is_} back."
+        )
     if jobs := ", ".join(answer.get("adopting", ())):
-        lines.append(f"{jobs}: another host may now adopt the splits of {silent}")
+        lines.append(
+            f"{jobs}: another host can now adopt the splits assigned to {format_list(silent)}"
+        )
     return lines
 
 
@@ -151,31 +158,33 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     if check:  # dots that all replicas have lost cannot be copied
         did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
     took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
-    compared = f"compared {plural(answer['compared'], 'split')}, {answer['missing']:,} missing"
-    compared += " within sides" * (len(answer.get("sides", ())) > 1)
-    lines += [f"{jobs}: {compared}, {did}, in {took}", *unreachable_lines(answer, "repair")]
+    compared = f"compared {plural(answer['compared'], 'split')}"
+    if len(answer.get("sides", ())) > 1:
+        compared += " (each side separately)"
+    lines.append(f"{jobs}: {compared} in {took}, found {answer['missing']:,} missing, {did}")
+    lines += unreachable_lines(answer, "repair")
     # A host of an earlier version does not say the following.
     lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
     if lost := answer.get("lost"):
-        lines.append(f"the replicas had lost the counts of {plural(lost, 'dot')}")
+        lines.append(f"The replicas had lost the counts for {plural(lost, 'split')}.")
     if uncounted := answer.get("uncounted"):
         lines.append(
-            f"no replica that answered has the counts of {plural(uncounted, 'split')}; fab status "
-            "shows when the job has counted all"
+            f"The counts for {plural(uncounted, 'split')} are missing from every reachable replica."
+            " Run `fab status` to see when the job has finished counting."
         )
     if disputed := answer.get("disputed"):
         lines.append(
-            f"the replicas have different counts of the same splits: {', '.join(disputed)}; "
-            "their origins' drivers have these counted again"
+            f"The replicas have different counts for the same splits ({', '.join(disputed)})."
+            " These splits will be recounted automatically."
         )
     for base in answer.get("disputed_bases", ()):
         lines.append(
-            f"the replicas have different counts of the same splits inside the base of "
-            f"{base['origin']}, and it is unknown which are right; start the job anew: "
-            f"fab start-job --replace --name {base['job']} {format_inputs(base['input'])}"
+            f"The replicas have different counts for splits from {base['origin']} that were already"
+            " compacted, so there is no way to tell which counts are correct. Restart the job with"
+            f" `fab start-job --replace --name {base['job']} {format_inputs(base['input'])}`."
         )
     if answer["converged"]:
-        lines.append("all replicas hold the same")
+        lines.append("All replicas are identical.")
     elif not answer["unreachable"]:  # else nobody knows
-        lines.append("replicas are incomplete" if uncounted else "replicas differ")
+        lines.append("The replicas are incomplete." if uncounted else "The replicas differ.")
     return lines

@@ -36,8 +36,8 @@ def _bits(packed: str) -> int:
 def missing_text(splits: Mapping[str, int]) -> str:
     """Return `h1 misses 3 splits, h2 misses 1`; "" if none is missing."""
     behind = [(host, number) for host, number in splits.items() if number]
-    first = [f"{host} misses {plural(number, 'split')}" for host, number in behind[:1]]
-    return ", ".join(first + [f"{host} misses {number:,}" for host, number in behind[1:]])
+    first = [f"{host} is missing {plural(number, 'split')}" for host, number in behind[:1]]
+    return ", ".join(first + [f"{host} is missing {number:,}" for host, number in behind[1:]])
 
 
 def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
@@ -56,7 +56,7 @@ def repair_texts(rows: Sequence[Answer]) -> list[str]:
     texts = []
     for (action, who), splits in sorted(done.items()):
         if action == "adopted":
-            texts.append(f"{who} adopted the splits of {', '.join(sorted(splits))}")
+            texts.append(f"{who} adopted splits from {', '.join(sorted(splits))}")
         else:
             (host, number), *others = sorted(splits.items())
             more = "".join(f", {number:,} to {host}" for host, number in others)

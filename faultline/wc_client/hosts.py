@@ -150,7 +150,7 @@ class JobHosts(Hosts):
 
 def _failure(host: Host, result: ShellResult) -> HostError:
     """Return the error of a program that failed on a host, with the remedy if one is known."""
-    text = result.stderr.strip() or f"exit code {result.exit_code} without a message"
+    text = result.stderr.strip() or f"The command failed with exit code {result.exit_code}."
     if text.startswith("Traceback"):  # only its last line is of use to people
         text = text.splitlines()[-1]
     known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}

@@ -91,7 +91,7 @@ def _end(server: socket.socket) -> tuple[int, str]:
     with suppress(ConnectionError):
         if code := server.recv(1):
             return code[0], ""
-    return 1, "the command was killed"
+    return 1, "The command was killed."
 
 
 def _text(file: BinaryIO) -> str:

@@ -65,13 +65,15 @@ class Disk:
         number = self.point.stat().st_dev
         device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
         if not self._is_ours(device):
-            raise OSError(f"{self.point} has another disk than {self.image}: unmount that yourself")
+            raise OSError(
+                f"A disk other than {self.image} is mounted at {self.point}. Unmount it manually."
+            )
         return device
 
     def check(self) -> None:
         """Fail unless the image is mounted and holds all data."""
         if not (self.device() and all((self.folder / name).is_symlink() for name in ON_DISK)):
-            raise OSError("its data are not on a disk of its own: fab provision")
+            raise OSError("This host's data is not on a dedicated disk. Run `fab provision`.")
 
     def make(self, size: int) -> None:
         """Check that the data would fit. Create and mount an image, unless there is one."""
@@ -79,8 +81,8 @@ class Disk:
         used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
         if self._size() != size and used > size * ROOM:
             raise OSError(
-                f"its data take {used >> 20} MiB: write at least [cluster] disk ="
-                f' "{int(used / ROOM) // 2**20 + 1}MiB"'
+                f"The disk is too small for this host's {used >> 20} MiB of data. Set disk ="
+                f' "{int(used / ROOM) // 2**20 + 1}MiB" or more under [cluster].'
             )
         if self._exists():
             return
@@ -134,7 +136,9 @@ class Disk:
         deadline = time.monotonic() + RELEASE_SECONDS
         while used := [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]:
             if time.monotonic() > deadline:
-                raise OSError(f"a process uses it, which `fuser -vm /dev/{used[0]}` names")
+                raise OSError(
+                    f"The disk is still in use. Run `fuser -vm /dev/{used[0]}` to find the process."
+                )
             time.sleep(0.02)
 
     def _move_in(self) -> None:

@@ -23,7 +23,10 @@ def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
         rows = [(*found, _holder(name)) for name, found in _sockets(address, port).items()]
         is_ending = any(not holder and os.geteuid() in (0, user) for _, user, holder in rows)
         if not is_ending or time.monotonic() > deadline:
-            return [(at, *(holder or (f"a program of user {uid}", ""))) for at, uid, holder in rows]
+            return [
+                (at, *(holder or (f"a process owned by user {uid}", "")))
+                for at, uid, holder in rows
+            ]
         time.sleep(POLL_SECONDS)
 
 

@@ -30,7 +30,7 @@ MESSAGES = {
     "legacy": ("ShellFault",),
 }
 
-OUTDATED = "This host has another version of faultline. Run `fab provision`."
+OUTDATED = "This host runs a different version of faultline. Run `fab provision`."
 
 R = TypeVar("R")
 ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]

@@ -56,13 +56,13 @@ def crash_worker(
 ) -> Result[Begun | Ended]:
     if off:
         if at or once or probability is not None:
-            raise UsageError("--off ends the fault: allowed with --host and --worker only")
+            raise UsageError("--off can only be combined with --host and --worker.")
         return end(request, CRASH_WORKER)
     if at is None:
-        raise UsageError(f"--at is missing: allowed is one of {', '.join(POINTS)}")
+        raise UsageError(f"--at is required. Choose from: {', '.join(POINTS)}.")
     point = one_of(*POINTS).option("--at", at)
     if once and probability is not None:
-        raise UsageError("--once and --probability exclude each other: choose one")
+        raise UsageError("--once and --probability cannot be used together.")
     chance, once = share().optional("--probability", probability, 1.0), probability is None
     return begin(request, CRASH_WORKER, lambda target: _plan(target, point, chance, once))
 
@@ -70,7 +70,10 @@ def crash_worker(
 def _plan(target: Target, at: str, probability: float, once: bool) -> FaultPlan:
     user = target.inventory.worker_user
     fault = ArmCrashPoint(worker=target.name, user=user, at=at, probability=probability, once=once)
-    frequency = (
-        "once" if once else "every time" if probability == 1 else f"with chance {probability:g}"
-    )
+    if once:
+        frequency = "once"
+    elif probability == 1:
+        frequency = "every time"
+    else:
+        frequency = f"with probability {probability:g}"
     return FaultPlan(f"set to crash {frequency} at {at}", fault)

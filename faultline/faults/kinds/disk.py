@@ -20,6 +20,7 @@ from provision.agent.faults.full_disk import FillDisk
 from provision.host.disk import refusal
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Result
 
 #: A host ends a cut without --for after so many seconds, if the controller has died.
@@ -57,7 +58,7 @@ class _OnHosts(LastingInjection):
 def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
     if off:
         if request.for_ is not None or request.random:
-            raise UsageError("--off ends the fault: allowed with --host only")
+            raise UsageError("--off can only be combined with --host.")
         return end(request, FILL_DISK)
     with _OnHosts(request, FILL_DISK) as fault:
         fault.begin(dict.fromkeys(fault.targets, FaultPlan("out of disk space", FillDisk())))
@@ -68,7 +69,7 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
     with _PowerCut(request) as fault:
         lasts = request.for_ is not None
         if request.dry_run and not lasts:
-            fault.say(f"{', '.join(t.label for t in fault.targets)}: would lose power, and start")
+            fault.say(f"{', '.join(t.label for t in fault.targets)}: would lose power and restart")
         elif (moment := fault.moment()) is not None:
             try:
                 fault.cut(moment, lasts=lasts)
@@ -94,7 +95,7 @@ class _PowerCut(_OnHosts):
         asked = time.time()
         self.each(lambda one: self.hosts.call(one.host, ManageDisk(step="check")), self.targets)
         if self.errors:
-            self.say("no host has lost power")
+            self.say("The power cut was cancelled. No host lost power.")
             return None
         return time.time() + 2 * (time.time() - asked) + 0.05
 
@@ -118,15 +119,19 @@ class _PowerCut(_OnHosts):
         endings = end_faults(self.hosts, hosts, EndFaults(ids=[self.id]))
         for name, ending in self.succeeded(endings).items():
             if any(fault["fault"] == self.kind.name for fault in ending["left"]):
-                self.say(f"{name}: stays off, by an earlier power cut: fab power-on")
+                self.say(
+                    f"{name} is still off because of an earlier power cut. Run `fab power-on`."
+                )
             else:
-                self.say(f"{name}: has power again, and its programs start")
+                self.say(f"{name}: power restored, programs starting")
         self.begun = {one: self.begun[one] for one in self.begun if one not in targets}
 
 
 def _losses(shortened: dict[str, int]) -> str:
     if not shortened:
-        return "no file has become shorter"
+        return "no files were truncated"
     paths = sorted(shortened, key=lambda path: -shortened[path])
-    named = ", ".join(f"{shortened[path]:,} bytes of {path!r}" for path in paths[:SHOWN])
-    return f"lost {named}" + f", and bytes of {len(paths) - SHOWN} more" * (len(paths) > SHOWN)
+    losses = [f"{plural(shortened[path], 'byte')} of {path!r}" for path in paths[:SHOWN]]
+    if len(paths) > SHOWN:
+        losses.append(f"data in {plural(len(paths) - SHOWN, 'other file')}")
+    return f"lost {format_list(losses)}"

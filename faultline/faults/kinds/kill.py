@@ -37,11 +37,11 @@ def kill(
         raise UsageError("--primary, --every and --off work only with --process redis.")
     if off:
         if every is not None or request.for_ is not None or request.random:
-            raise UsageError("--off ends the fault: allowed with --host only")
+            raise UsageError("--off can only be combined with --host.")
         return end(request, KILL_REDIS)
     if primary:
         if every is not None or request.host or request.random:
-            raise UsageError("--primary cannot be combined with --host, --random or --every")
+            raise UsageError("--primary cannot be combined with --host, --random or --every.")
         request = request._replace(host=_primary(request.inventory), seed=None)
     if every is not None:
         interval = duration(0.5, 86_400).option("--every", every)
@@ -70,7 +70,7 @@ def _primary(inventory: Inventory) -> str:
     Raises UsageError if the replication has none, ConnectorError if no host knows it.
     """
     if inventory.redis.replication not in ("wait", "raft"):
-        raise UsageError('--primary: allowed with replication = "wait" or "raft" only, in [redis]')
+        raise UsageError('--primary requires replication = "wait" or "raft" under [redis].')
     errors = []
     with Hosts(inventory) as hosts:
         for host in inventory.hosts:

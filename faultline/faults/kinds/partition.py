@@ -9,7 +9,7 @@ from itertools import product
 from random import Random
 
 from faultline.faults.answers import Partitioned
-from faultline.faults.injection import end_faults, entry, may_count
+from faultline.faults.injection import end_faults, entry, heal_hint, may_count
 from faultline.faults.kind import LINKS, Kind, aside
 from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
@@ -58,7 +58,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     if seed is not None:
         answer["seed"] = seed
     report = FaultReport(request.listener, answer)
-    report.say(f"{command}: {'would be ' * dry_run}{name}, for {seconds:g} s")
+    report.say(f"{name}: {'would apply' if dry_run else 'applying'} {command} for {seconds:g} s")
     if not firewall:
         report.say(stalls.NOTE)
     with Hosts(inventory) as hosts:
@@ -68,8 +68,9 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
         plans = {host: plan(inventory, host, spec, name, tag, seconds) for host in affected}
         # The target is the fault itself, so another partition adds to it and replaces nothing.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
-        for host, order in orders.items() if dry_run else ():
-            report.say("\n  ".join([f"{host.name}: would be: {order.text}", *_rules(order)]))
+        if dry_run:
+            for host, order in orders.items():
+                report.say("\n  ".join([f"{host.name} (dry run): {order.text}", *_rules(order)]))
         if dry_run or report.errors:
             return report.result()
         until = time.monotonic() + seconds
@@ -82,10 +83,13 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
                 _measure(hosts, spec, report, until)
             may_drift = spec.dead and len(inventory.replicas) > 1
             if may_drift and request.listener.is_person and may_count(hosts):
-                report.say("a job is running; see what each replica misses: fab status --watch")
+                report.say(
+                    "A job is running. Run `fab status --watch` to see the replicas diverge."
+                )
         except KeyboardInterrupt:
             raise interrupted([name]) from None
-    report.say(f"ends by itself; sooner with: fab heal, or fab heal --only {name}")
+    report.say(heal_hint(seconds, "heal"))
+    report.say(f"To heal only this partition, run `fab heal --only {name}`.")
     return report.result()
 
 
@@ -101,7 +105,7 @@ def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Par
     """Begin a partition on all its hosts. If one refuses, end it on all and return False."""
     accepted = report.succeeded(hosts.each(lambda host: hosts.call(host, orders[host]), orders))
     if len(accepted) < len(orders):
-        report.say("a host refused the partition, so it is removed from all")
+        report.say("The partition could not be applied on every host, so it is being rolled back.")
         report.succeeded(end_faults(hosts, orders, EndFaults(ids=[report.answer["id"]])))
         return False
     for host, order in orders.items():
@@ -122,17 +126,19 @@ def _measure(
     rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, ports)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
-    who = "host's workers reach" if inventory.cluster.counting else "host reaches"
-    how = "measured, " if abilities(inventory).has_firewall else ""
-    report.say(f"{how}which {who} which host:")
+    title = "Measured reachability" if abilities(inventory).has_firewall else "Reachability"
+    scope = "from each host's workers" if inventory.cluster.counting else "between hosts"
+    report.say(f"{title} {scope}:")
     for line in reachability.matrix_lines(rows):
         report.say(f"  {line}")
     if time.monotonic() >= until:
-        report.say("effect unknown: the deadline came during the measurement")
+        report.say("The partition expired during the measurement, so its effect is unknown.")
         return
     names = [host.name for host in inventory.hosts]
     broken = {pair for pair in pairs(names) if not connected(spec.cuts, *pair)} | spec.links
     for (a, b), port in product(sorted(broken), ports):
         name = reachability.column(inventory, b, port)
         if rows.get(a, {}).get(name, "not measured") == "":
-            report.fail(a, NoEffectError(f"still reaches {name}: the cut has no effect"))
+            report.fail(
+                a, NoEffectError(f"The partition had no effect. {name} is still reachable.")
+            )

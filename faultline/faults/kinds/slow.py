@@ -48,10 +48,10 @@ def slow(
         for target, effect in ({} if unmeasured else fault.each(measure, fault.begun)).items():
             if effect:
                 fault.answer.setdefault("measured", []).append(effect)
-                fault.say(f"{target.label}: measured that it could use {_in_words(effect)}")
+                fault.say(f"{target.label}: measured {_in_words(effect)}")
             else:
                 fault.say(
-                    f"{target.label}: effect unknown: the deadline came during the measurement"
+                    f"{target.label}: effect unknown (the limit expired during the measurement)"
                 )
         return fault.finish()
 
@@ -62,8 +62,8 @@ def _limits(
     """Return the limit of each target, in percent of one core. Raises UsageError."""
     if (cpu is None) == (to is None):
         raise UsageError(
-            "say how much is left, by one of --cpu 50 (percent of one core) and --to 50% (of what "
-            "the worker gets now)"
+            "Specify exactly one of --cpu and --to. For example, --cpu 50 allows 50% of one core,"
+            " and --to 50% halves the CPU time that the process can get now."
         )
     if to is None:
         affected = dict.fromkeys(target.host for target in fault.targets)
@@ -76,14 +76,14 @@ def _limits(
     for target, probed in fault.each(partial(_probe, fault.hosts), fault.targets).items():
         # The probe's processes may use several cores. A worker counts in one thread, so it cannot.
         current = min(100.0, probed["share"])
-        fault.say(f"{target.label}: could use {current:.1f} % of one core now")
+        fault.say(f"{target.label}: can currently use {current:.1f}% of one core")
         limits[target] = round(max(1.0, current * percent / 100), 1)  # a group has at least 1 %
     return limits
 
 
 def _plan(target: Target, percent: float) -> FaultPlan:
     limit = LimitCpu(group=target.group, percent=percent)
-    return FaultPlan(f"limited to {percent:g} % of one core", limit)
+    return FaultPlan(f"limited to {percent:g}% of one core", limit)
 
 
 def _probe(hosts: Hosts, target: Target) -> CpuShare:
@@ -104,15 +104,18 @@ def _measure(hosts: Hosts, target: Target) -> Measured:
     )
     limit = probed["limit"]
     if limit is None or probed["share"] > limit * TOLERANCE + TOLERANCE_POINTS:
-        raise NoEffectError(f"the limit {limit} has no effect: {_in_words(effect)} was measured")
+        subject = "The CPU limit" if limit is None else f"The {limit:g}% CPU limit"
+        raise NoEffectError(
+            f"{subject} has no effect. The process still gets {effect['percent']:g}% of one core."
+        )
     if probed["escaped"]:
         raise NoEffectError(
-            f"The limit does not slow down {probed['escaped']}, which runs outside its group. Run"
+            f"The limit does not apply to {probed['escaped']}, which runs outside its cgroup. Run"
             f" `fab logs --host {target.host.name} --process {target.name}` to see why."
         )
     return effect
 
 
 def _in_words(effect: Measured) -> str:
-    text = f"{effect['percent']:g} % of one core"
-    return text if effect["throttled"] else f"{text}; the machine is too busy to give it more"
+    text = f"{effect['percent']:g}% of one core under load"
+    return text if effect["throttled"] else f"{text} (the machine is too busy to reach the limit)"

@@ -23,8 +23,8 @@ def stop(request: FaultCall) -> Result[Begun]:
         took = time.monotonic() - began
         if took >= STOP_SECONDS and fault.targets[0].is_own:
             request.listener.warn(
-                f"the stop took {took:.0f} s: a process that outlives SIGTERM by {STOP_SECONDS:g} s"
-                f" gets SIGKILL, and fab logs --process {fault.targets[0].name} names it."
-                " kill --for does not wait"
+                f"Stopping took {took:.0f} s. Any process still running {STOP_SECONDS:g} s after"
+                f" SIGTERM gets SIGKILL. Run `fab logs --process {fault.targets[0].name}` to see"
+                " which one it was, or use `fab kill --for` to avoid the wait."
             )
         return fault.finish()

@@ -10,6 +10,7 @@ from faultline.faults.targets import Target
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count import WipeRedis
 from provision.host import server_commands
+from provision.reporting.formats import format_list
 from provision.reporting.result import Result
 
 WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
@@ -22,16 +23,16 @@ READY_SECONDS = 30
 def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
     with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
         wiping = WipeRedis(user=request.inventory.redis_user)
-        plan = FaultPlan("killed by SIGKILL, its files deleted", wiping)
+        plan = FaultPlan("killed by SIGKILL and wiped", wiping)
         orders = {target: fault.order(target, plan, WIPE_SECONDS) for target in fault.targets}
-        lost = f"All that it holds is lost, on disk too. {_recovery_source(fault.targets)}."
+        lost = f"Wiping deletes all data, in memory and on disk. {_recovery_source(fault.targets)}."
         if request.dry_run:
             for target, order in orders.items():
                 fault.say(f"{target.label}: would be {order.text}. {lost}")
             return fault.result()
         if not yes:
-            names = " and ".join(target.host.name for target in orders)
-            request.listener.confirm("wipe-redis", f"Wipe the Redis of {names}? {lost}")
+            names = format_list(target.host.name for target in orders)
+            request.listener.confirm("wipe-redis", f"Wipe Redis on {names}? {lost}")
 
         def wipe(target: Target) -> int:
             pid, _ = fault.hosts.call(target.host, orders[target])
@@ -41,7 +42,7 @@ def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
 
         for target, pid in fault.each(wipe, orders).items():
             fault.answer["wiped"].append(Hit(host=target.host.name, target=target.name, pid=pid))
-            text = f"process {pid} {orders[target].text}; it runs again, with the same functions"
+            text = f"process {pid} {orders[target].text}, restarted with its functions reloaded"
             fault.say(f"{target.label}: {text}\n{lost}")
         return fault.result()
 
@@ -58,12 +59,15 @@ def _recovery_source(targets: list[Target]) -> str:
     peers = [host.name for host in inventory.replicas if host not in wiped]
     servers = [host.name for host in inventory.redis_hosts if host not in wiped]
     if servers and server_commands.is_raft(inventory):
-        return "It joins the other nodes again, which send it their data"
+        return "The node will rejoin the Raft cluster and copy the data from the other nodes"
     if servers and inventory.redis.replication == "wait":
-        return f"{' and '.join(servers)} have it too; one of them is the primary, which sends it"
+        return f"The data will be restored from the primary ({format_list(servers, 'or')})"
     if peers and wiped <= set(inventory.replicas):
         return (
-            f"{' and '.join(peers)} send their copy; splits that only it had are counted again. "
-            "A job with manual repair waits for fab read-repair"
+            f"The data will be restored from {format_list(peers)}, and splits with no other copy"
+            " will be recounted. For a job with manual repair, run `fab read-repair`"
         )
-    return "No other replica has it: all is counted again, if the input files are unchanged"
+    return (
+        "No other replica has a copy, so everything will be recounted, provided that the input"
+        " files have not changed"
+    )

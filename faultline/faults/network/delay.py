@@ -14,6 +14,7 @@ from provision.agent.probe import MeasureRoundTrips
 from provision.connect.hosts import Hosts, divided
 from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.model import Host
+from provision.reporting.formats import format_list
 
 #: The measurement waits so much longer than the delays take, and at most so long, seconds. A lost
 #: packet is sent again after 1 s, which must not count as a round trip.
@@ -40,8 +41,8 @@ def for_kernels(
     if not (senders := lacking(NETEM, {sender for sender, _ in spec.cuts})):
         return spec
     for name in lacking(NFQUEUE, {receiver for _, receiver in spec.cuts}):
-        reason = f"--delay needs NFQUEUE here, or netem on {', '.join(senders)}: {DELAY_REMEDY}"
-        report.fail(name, NoEffectError(f"{reason}; --loss and --rate work without"))
+        reason = f"--delay needs NFQUEUE on this host or netem on {format_list(senders)}."
+        report.fail(name, NoEffectError(f"{reason} {DELAY_REMEDY} --loss and --rate need neither."))
     return replace(spec, by_nfqueue=True)
 
 
@@ -62,7 +63,7 @@ def measure(
         return {name: times[target] for name, target in targets.items()}
 
     rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))
-    report.say("measured, round trip in ms:")
+    report.say("Measured round-trip times (ms):")
     cells = {
         a: {b: f">{1000 * seconds:.0f}" if ms is None else f"{ms:.1f}" for b, ms in times.items()}
         for a, times in rows.items()
@@ -70,10 +71,11 @@ def measure(
     for line in reachability.table_lines(cells):
         report.say(f"  {line}")
     if time.monotonic() >= until:
-        report.say("effect unknown: the deadline came during the measurement")
+        report.say("The delay expired during the measurement, so its effect is unknown.")
         return
     for a, (b, port) in product(rows, ends):
         name = reachability.column(inventory, b.name, port)
         least = 1000 * (spec.delay - spec.jitter) * len({(a, b.name), (b.name, a)} & spec.cuts)
         if (ms := rows[a][name]) is not None and ms < LEAST_PART * least:
-            report.fail(a, NoEffectError(f"reaches {name} in {ms:g} ms: the delay has no effect"))
+            reason = f"The delay had no effect. A round trip to {name} took only {ms:g} ms."
+            report.fail(a, NoEffectError(reason))

@@ -97,7 +97,7 @@ def plan(
                 Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match}")
                 for peer in replicas
             ]
-            texts.append(_text(spec, f"packets of workers to Redis of {_names(replicas)}"))
+            texts.append(_text(spec, f"packets from workers to Redis on {_names(replicas)}"))
     if spec.shaped and receivers:
         handle = f"{HANDLE | int(tag[:3], 16):x}"
         delay = 0.0 if spec.by_nfqueue else spec.delay
@@ -152,7 +152,7 @@ def _exempt(
 def _packets(ports: tuple[int, ...]) -> str:
     if not ports:
         return "packets"
-    return f"packets of port{'s' * (len(ports) > 1)} {', '.join(map(str, ports))}"
+    return f"packets on {'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, ports))}"
 
 
 def _matches(ports: tuple[int, ...]) -> list[str]:
@@ -176,7 +176,7 @@ def _lost(percent: float | None) -> str | None:
 
 
 def _text(spec: PartitionSpec, packets: str) -> str:
-    return f"no {packets}" if spec.loss is None else f"{spec.loss:g} % of {packets} lost"
+    return f"no {packets}" if spec.loss is None else f"{spec.loss:g}% of {packets} lost"
 
 
 def _delayed(spec: PartitionSpec) -> str:

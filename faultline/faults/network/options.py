@@ -40,8 +40,14 @@ class PartitionOptions(NamedTuple):
 
 def refusal(inventory: Inventory) -> str:
     """Return why a cluster's hosts cannot be cut off from each other; "" if they can."""
-    alone = "a cluster of one host has no links to others: only --links h1:h1"
-    return stalls.refusal(inventory) or alone * (len(inventory.hosts) < 2)
+    if reason := stalls.refusal(inventory):
+        return reason
+    if len(inventory.hosts) < 2:
+        return (
+            "A cluster with only one host cannot be partitioned. Use --links h1:h1 to disconnect"
+            " its workers from its Redis."
+        )
+    return ""
 
 
 def parse_partition(
@@ -65,18 +71,20 @@ def parse_partition(
     }
     option, *more = [name for name, value in shapes.items() if value not in (None, False)] or [""]
     if more:
-        raise UsageError(f"{option} and {more[0]} exclude each other: begin one after the other")
+        raise UsageError(
+            f"{option} and {more[0]} cannot be used together. Run `fab partition` once for each."
+        )
     if shapes.get(option) == "":
-        raise UsageError(f"{option} is empty: fab --help partition shows examples")
+        raise UsageError(f"{option} must not be empty. Run `fab --help partition` for examples.")
     if typed.seed is not None and not typed.random:
-        raise UsageError("--seed: allowed with --random only")
+        raise UsageError("--seed requires --random.")
     hosts = [host.name for host in inventory.hosts]
     if typed.random:
         seed = seed_of(typed.seed)
         return _spec(typed, topology.at_random(hosts, seed)), f"--random --seed {seed}", seed
     if typed.ring:
         if len(hosts) < 3:
-            raise UsageError("--ring needs at least 3 hosts: use --isolate")
+            raise UsageError("--ring needs at least 3 hosts. Use --isolate instead.")
         return _spec(typed, topology.ring(hosts)), option, None
     joint = "|" if typed.groups else ","
     option, items = option or "--isolate", listed(shapes.get(option, hosts[-1]), joint)
@@ -85,7 +93,7 @@ def parse_partition(
     elif typed.one_way:
         spec = _spec(typed, _pairs(option, items, hosts))
         if alone := next((a for a, b in spec.cuts if a == b), None):
-            raise UsageError(f"--one-way {alone}:{alone}: allowed are two different hosts")
+            raise UsageError(f"--one-way needs two different hosts, got {alone}:{alone}.")
     elif typed.groups:
         spec = _spec(typed, _groups(items, hosts))
     else:
@@ -96,14 +104,16 @@ def parse_partition(
 def _spec(typed: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
     """Return the partition of these cuts or links, with the options for their quality."""
     if typed.jitter is not None and typed.delay is None:
-        raise UsageError("--jitter: allowed with --delay only")
+        raise UsageError("--jitter requires --delay.")
     if links and (typed.rate or typed.delay is not None):
-        raise UsageError("--links: allowed with --loss, not with --rate or --delay")
+        raise UsageError("--links can be combined with --loss, but not with --rate or --delay.")
     if links and typed.port is not None:
-        raise UsageError("--links: cuts the port of Redis, so --port is not allowed")
+        raise UsageError("--links always applies to the Redis port and cannot be used with --port.")
     if typed.rate is not None and not re.fullmatch(RATE, typed.rate):
-        allowed = "1 to 999999 kbit, mbit or gbit: 500kbit"
-        raise UsageError(f"--rate {typed.rate!r}: allowed is {allowed}")
+        raise UsageError(
+            "--rate must be an integer from 1 to 999999 followed by kbit, mbit or gbit (such as"
+            f" 500kbit), got {typed.rate!r}."
+        )
     delay = DELAY.optional("--delay", typed.delay, 0.0)
     jitter = DELAY.optional("--jitter", typed.jitter, 0.0)
     loss = LOSS.optional("--loss", typed.loss, None)
@@ -114,14 +124,14 @@ def _spec(typed: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> Par
 def _names(option: str, names: list[str], hosts: list[str]) -> list[str]:
     for name in names:
         if name not in hosts:
-            raise UsageError(f"{option}: no host {name!r}: there are {', '.join(hosts)}")
+            raise UsageError(f"Unknown host {name!r} in {option}. Choose from: {', '.join(hosts)}.")
     return names
 
 
 def _pairs(option: str, items: list[str], hosts: list[str]) -> Cuts:
     for item in items:
         if item.count(":") != 1:
-            raise UsageError(f"{option} {item!r}: allowed are pairs such as h1:h2,h3:h1")
+            raise UsageError(f"{option} takes pairs of hosts such as h1:h2,h3:h1, got {item!r}.")
     pairs = [_names(option, listed(item, ":"), hosts) for item in items]
     return frozenset((a, b) for a, b in pairs)
 
@@ -129,14 +139,20 @@ def _pairs(option: str, items: list[str], hosts: list[str]) -> Cuts:
 def _links(inventory: Inventory, links: Cuts) -> Cuts:
     if inventory.redis.replication != "crdt" and inventory.worker_user == inventory.redis_user:
         raise UsageError(
-            "--links would cut Redis servers too: without root they run as the workers' user"
+            "--links needs root in this replication mode. Without root, the Redis servers run as"
+            " the same user as the workers and would be disconnected too."
         )
     replicas = [host.name for host in inventory.redis_hosts]
     if not replicas:
-        raise UsageError("--links: this cluster has no workers and no Redis: use --one-way")
+        raise UsageError(
+            "--links needs workers and Redis, but this cluster has neither. Use --one-way instead."
+        )
     for _, replica in links:
         if replica not in replicas:
-            raise UsageError(f"--links: {replica} has no Redis: allowed are {', '.join(replicas)}")
+            raise UsageError(
+                f"--links cannot target {replica}, which has no Redis. Choose from:"
+                f" {', '.join(replicas)}."
+            )
     return links
 
 
@@ -144,7 +160,9 @@ def _groups(items: list[str], hosts: list[str]) -> Cuts:
     members = [_names("--groups", listed(group), hosts) for group in items]
     for host in hosts:
         if not any(host in group for group in members):
-            raise UsageError(f"--groups: {host} is in none: name every host, as in 'h1|h2,h3'")
+            raise UsageError(f"{host} is missing from --groups. List every host, as in 'h1|h2,h3'.")
     if not (cuts := topology.groups(hosts, members)):
-        raise UsageError("--groups: all hosts share a group, so nothing would be cut")
+        raise UsageError(
+            "--groups would have no effect, because every pair of hosts shares a group."
+        )
     return cuts

@@ -19,7 +19,7 @@ from provision.inventory.model import Host, Inventory
 ANSWER_SECONDS = 1.5
 #: Time limit for all hosts to be connected, seconds.
 PROOF_SECONDS = 6.0
-REDIS_DOWN = "connection refused: Redis does not run (fab status)"
+REDIS_DOWN = "Redis is not running (connection refused). Run `fab status` to see why."
 
 #: Reasons why a host does not reach others, by their `column`; "" for those that it reaches.
 Row = dict[str, str]
@@ -84,7 +84,7 @@ def proof(
 def missing(rows: dict[str, Row]) -> list[tuple[str, str]]:
     """Return a host and a text for each pair without a connection."""
     return [
-        (a, f"does not reach {b}: {reason}")
+        (a, f"Cannot reach {b}: {reason}")
         for a, reasons in rows.items()
         for b, reason in reasons.items()
         if reason
@@ -108,6 +108,8 @@ def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
 
     A host without a row did not answer, so that nothing is known from there.
     """
+    if not rows:
+        return []
     names = list(dict.fromkeys(name for row in rows.values() for name in row))
     lines = [["from", *names]]
     for a in dict.fromkeys([*(name.partition(":")[0] for name in names), *rows]):

@@ -13,7 +13,7 @@ from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
 
-NOTE = "no firewall is involved: calls of faultline's own Redis clients stall"
+NOTE = "These hosts have no firewall, so only faultline's own Redis clients are cut off."
 
 
 def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool = False) -> str:
@@ -25,14 +25,14 @@ def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool 
         return ""
     mode = inventory.redis.replication
     if of_packets:
-        what = "lose, slow down or select packets (--loss, --rate, --delay, --port)"
+        what = "apply --loss, --rate, --delay or --port"
     elif inventory.programs and not only_links:
-        what = f"cut your own programs ({', '.join(one.name for one in inventory.programs)})"
+        what = f"partition your programs ({', '.join(one.name for one in inventory.programs)})"
     elif mode in ("wait", "raft"):
-        what = f'cut the servers of replication = "{mode}"'
+        what = f'partition Redis servers with replication = "{mode}"'
     else:
         return ""
-    return f"hosts that are plain processes have no firewall to {what}; {REMEDY}"
+    return f"Cannot {what}, because these hosts are plain processes with no firewall. {REMEDY}"
 
 
 def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultPlan:
@@ -41,10 +41,11 @@ def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -
     peers: dict[str, list[str]] = {}
     for peer in inventory.hosts:
         calls, answers = (host.name, peer.name) in cuts | links, (peer.name, host.name) in cuts
-        for direction in ["to"] * calls + ["from"] * answers:
-            files.append(f"{folder}/{peer.address}:{inventory.redis.port}_{direction}_{name}")
+        for direction, is_cut in (("to", calls), ("from", answers)):
+            if is_cut:
+                files.append(f"{folder}/{peer.address}:{inventory.redis.port}_{direction}_{name}")
         if calls or answers:
-            lost = "connection to" if calls and answers else "calls to" if calls else "answers from"
+            lost = "connection to" if calls and answers else "calls to" if calls else "replies from"
             peers.setdefault(lost, []).append(peer.name)
     text = "; ".join(f"no {lost} {', '.join(names)}" for lost, names in peers.items())
     return FaultPlan(text, StallClients(files=files))

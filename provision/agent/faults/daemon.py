@@ -31,7 +31,9 @@ def start(main: Callable[[], None], keep: int | None = None) -> Process:
     os.waitpid(child, 0)
     with open(reading, "rb", buffering=0) as pipe:
         if not (pid := pipe.read(16)):
-            raise OSError("The fault's background process did not start, so nothing was broken.")
+            raise OSError(
+                "The fault was not injected because its background process did not start."
+            )
     return processes.look(int(pid))
 
 

@@ -45,7 +45,7 @@ def fill(disk: Disk) -> None:
             os.fsync(file)  # it outlasts a power cut
             if not (free := os.fstatvfs(file.fileno()).f_bavail):
                 return
-    raise OSError(f"{free} blocks of its disk stay free")
+    raise OSError(f"Could not fill the disk completely (free blocks: {free}).")
 
 
 def remove(disk: Disk) -> None:

@@ -111,8 +111,9 @@ def start(seconds: float, delay: float, jitter: float) -> list[int]:
     try:
         queue = PacketQueue()
     except OSError as error:
-        advice = "As root, try `modprobe nfnetlink_queue`."
-        raise OSError(f"--delay needs NFQUEUE, which is unavailable ({error}). {advice}") from None
+        raise OSError(
+            f"--delay needs NFQUEUE. Try `modprobe nfnetlink_queue` as root. The error was: {error}"
+        ) from None
 
     def main() -> None:
         stopped, signalled = os.pipe2(os.O_NONBLOCK)

@@ -141,13 +141,14 @@ def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
         deadline, copied = time.monotonic() + QUIET_SECONDS, None
         while (counts := _counts(device)) != copied or counts[1]:
             if time.monotonic() > deadline:
-                raise OSError(f"a process that is not the host's keeps writing to {disk.point}")
+                raise OSError(f"A process from outside this host keeps writing to {disk.point}.")
             copied = counts if not counts[1] else None
             try:
                 run("cp", "--sparse=always", disk.image, disk.copy)
             except OSError as error:
                 raise OSError(
-                    f"{error}: a cut needs room for a copy; this one lost nothing"
+                    "The power cut failed, and no data was lost. Make sure that there is room for"
+                    f" a copy of the disk image. The error was: {error}"
                 ) from None
         disk.take_copy()
         disk.mount()

@@ -17,7 +17,7 @@ from provision.agent.records.records import Record
 def identify(folder: str, program: str) -> list[int]:
     """Return the ID and start time of a program's main process. Raises OSError if it is down."""
     if not (main := supervisord.main_process(folder, program)).is_alive:
-        raise OSError(f"{program} does not run. Run `fab status` to see why.")
+        raise OSError(f"{program} is not running. Run `fab status` to see why.")
     return [main.pid, main.start]
 
 

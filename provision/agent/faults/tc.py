@@ -38,7 +38,9 @@ def add(queue: Queue) -> None:
     try:
         _tc(f"qdisc add dev {device} root handle {handle} htb")
     except OSError as error:
-        raise OSError(f"--rate needs the kernel module sch_htb ({error}). Try --loss.") from None
+        raise OSError(
+            f"--rate needs the kernel module sch_htb. Try --loss instead. The error was: {error}"
+        ) from None
     _tc(f"class add dev {device} parent {handle} classid {handle}1 htb rate {rate} burst 16kb")
     if queue["delay"]:
         times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"

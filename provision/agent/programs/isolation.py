@@ -44,19 +44,19 @@ def main(words: list[str]) -> NoReturn:
 
 def _change_view(settings: dict[str, str], hosts: dict[str, str]) -> None:
     user = _real_user() if "user" in settings else None
-    with _otherwise("shares this machine's name and shared memory"):
+    with _otherwise("will use the machine's hostname and shared memory"):
         _call("unshare", CLONE_NEWNS)
         # Without this, our mounts could propagate to the machine.
         _mount("none", "/", MS_REC | MS_SLAVE)
         if "name" in settings:
-            with _otherwise("has this machine's name"):
+            with _otherwise("will use the machine's hostname"):
                 _set_names(settings["name"], hosts)
         if "memory" in settings:
             with _otherwise("may leave shared memory behind"):
                 _call("unshare", CLONE_NEWIPC)
                 _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
         if "sockets" in settings and os.path.isdir(SOCKETS):
-            with _otherwise(f"shares {SOCKETS}"):
+            with _otherwise(f"will share {SOCKETS} with other hosts"):
                 with suppress(FileExistsError):
                     os.mkdir(settings["sockets"])
                 os.chmod(settings["sockets"], 0o1777)  # noqa: S103 - as /tmp
@@ -68,7 +68,7 @@ def _change_view(settings: dict[str, str], hosts: dict[str, str]) -> None:
         if "name" in settings:  # then the network is the host's own
             with _otherwise("cannot listen on ports below 1024"):
                 _write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
-        with _otherwise("sees itself as root"):
+        with _otherwise("will appear to run as root"):
             _become(*user)
 
 

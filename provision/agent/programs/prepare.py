@@ -61,7 +61,10 @@ def main(state: str, archive: str, *words: str) -> int:
         if not os.listdir():
             Path(INITIALIZED).touch()
     elif init and init != record["init"]:
-        sys.stderr.write("init is new, and runs only in an empty folder: restart --empty\n")
+        sys.stderr.write(
+            "The init command has changed, but it only runs in an empty directory. Run"
+            " `fab restart --empty` to delete the program's data and initialize it again.\n"
+        )
     record["unfinished"] = False
     if is_first or record != json.loads(path.read_bytes()):
         _sync_all()
@@ -126,8 +129,8 @@ def _run(init: list[str]) -> str:
     # The shell also runs a script without #!, as it does for the program itself.
     code = subprocess.call(["/bin/sh", "-c", 'exec "$@"', "init", *init])
     if code < 0:
-        return f"was ended by signal {-code}"
-    return f"ended with exit code {code}" if code else ""
+        return f"was killed by signal {-code}"
+    return f"failed with exit code {code}" if code else ""
 
 
 def _sync_all() -> None:
@@ -151,4 +154,4 @@ if __name__ == "__main__":
     try:
         sys.exit(main(*sys.argv[1:]))
     except OSError as error:
-        sys.exit(f"its folder cannot be prepared: {error}")
+        sys.exit(f"Cannot prepare the program's directory: {error}")

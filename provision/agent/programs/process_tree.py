@@ -139,5 +139,5 @@ def _is_stopped(member: Process, members: list[Process]) -> bool:
 
 def _wait(deadline: float, number: signal.Signals, members: list[Process]) -> None:
     if time.monotonic() > deadline:
-        raise TimeoutError(f"{number.name} had no effect on {named(members)}")
+        raise TimeoutError(f"{number.name} had no effect on {named(members)}.")
     time.sleep(POLL_SECONDS)

@@ -64,7 +64,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
 
 def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> NotReady:
     if reason and ended_at:
-        reason += f"; it ended at {time.strftime('%H:%M:%S', time.localtime(ended_at))}"
+        reason += f" (last exited at {time.strftime('%H:%M:%S', time.localtime(ended_at))})"
     return NotReady(reason=reason, ended_at=ended_at, is_final=is_final)
 
 
@@ -86,7 +86,7 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
     with suppress(FileNotFoundError):  # only the user's programs have it (prepare.py)
         begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
     if begun < start:
-        reason = "is being prepared: its files, and init"
+        reason = "is still unpacking files or running init"
     elif check:
         reason = _check(folder, name, check)
     else:
@@ -136,15 +136,17 @@ def _run_reason(data: str, name: str) -> str:
         )
         try:
             code = process.wait(RUN_SECONDS)
-            failure = f"ends with exit code {code}" if code else ""
+            failure = f"failed with exit code {code}" if code else ""
         except subprocess.TimeoutExpired:
-            failure = f"has not ended after {RUN_SECONDS:g} s"
+            failure = f"timed out after {RUN_SECONDS:g} s"
         finally:
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
         printed = " ".join(_end(output.fileno()).split())
-    return failure and f"its check {failure}{': ' * bool(printed)}{printed}"
+    if not failure:
+        return ""
+    return f"readiness check {failure}: {printed}" if printed else f"readiness check {failure}"
 
 
 def _http_reason(target: str) -> str:
@@ -159,4 +161,4 @@ def _http_reason(target: str) -> str:
         return f"http:{target}: {type(error).__name__}"
     finally:
         connection.close()
-    return "" if status < 400 else f"http:{target}: answers {status}"
+    return "" if status < 400 else f"http:{target} returned status {status}"

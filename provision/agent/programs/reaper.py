@@ -34,7 +34,7 @@ PR_SET_CHILD_SUBREAPER = 36
 PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
 REQUESTS = {signal.SIGTERM, KILL_PROGRAM}
 AWAITED = {signal.SIGCHLD, *REQUESTS, *PASSED}
-FOREGROUND = "a program must stay in the foreground: no daemon mode, and no & without wait"
+FOREGROUND = "Programs must stay in the foreground, so avoid daemon mode and `&` without `wait`."
 
 
 class Reaper:
@@ -73,14 +73,16 @@ class Reaper:
                     for member in map(processes.look, left):
                         member.send(signal.SIGKILL)
                     time.sleep(process_tree.POLL_SECONDS)
-                self._record("ended because its reaper was killed")
+                self._record("terminated because its parent process (the reaper) was killed")
             self._mark.touch()
             groups.enter(self._group, os.getpid())
 
     def _start(self, command: list[str]) -> None:
         one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
         if ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, one, zero, zero, zero) != 0:
-            self._say("this kernel has no subreapers: faults miss processes whose parent has ended")
+            self._say(
+                "this kernel does not support subreapers, so faults will miss orphaned processes"
+            )
         if main := os.fork():
             self._main = main
             return
@@ -117,7 +119,9 @@ class Reaper:
                     member.send(signal.SIGTERM)
             if (left := deadline - time.monotonic()) <= 0:
                 late = process_tree.named(self._tree.members())
-                self._say(f"SIGKILL for {late}: no end within {STOP_SECONDS:g} s of SIGTERM")
+                self._say(
+                    f"sending SIGKILL to {late}, still running {STOP_SECONDS:g} s after SIGTERM"
+                )
                 return
             received = signal.sigtimedwait(AWAITED, left)
             if received and received.si_signo == KILL_PROGRAM:
@@ -127,10 +131,10 @@ class Reaper:
 
     def _report_exit(self) -> None:
         code = self._code or 0
-        text = f"exited with status {code}" if code >= 0 else f"ended by {_signal_name(-code)}"
+        text = f"exited with status {code}" if code >= 0 else f"killed by {_signal_name(-code)}"
         if code == 0 and (left := self._tree.members()):
-            text += ", and left processes in the background"
-            self._say(f"{text}. SIGKILL for {process_tree.named(left)}: {FOREGROUND}")
+            text += " and left processes in the background"
+            self._say(f"{text}. Sending SIGKILL to {process_tree.named(left)}. {FOREGROUND}")
         self._record(text)
 
     def _kill(self) -> None:

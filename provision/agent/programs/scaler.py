@@ -31,7 +31,7 @@ def parse_request(payload: str) -> int | None:
     match = re.fullmatch(r"workers (\d{1,3})", text)
     if match and sender["processname"] == sender["groupname"] == "driver":
         return int(match[1])
-    log.warning("ignored, from %s: %r", sender["processname"], text)
+    log.warning("ignored a message from %s: %r", sender["processname"], text)
     return None
 
 
@@ -71,7 +71,9 @@ def adjust(folder: str, count: int) -> None:
     try:
         to_start, to_stop = changes(supervisord.programs(folder), count)
         if to_start or to_stop:
-            log.info("%d workers requested; missing: %s, surplus: %s", count, to_start, to_stop)
+            log.info(
+                "scaling the worker count to %d: starting %s, stopping %s", count, to_start, to_stop
+            )
             with Records(folder).lock():
                 lifecycle.start(folder, to_start)
             for name in to_stop:

@@ -72,11 +72,13 @@ def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[di
             content = server.makefile("rb").read().partition(b"\r\n\r\n")[2]
             response = ElementTree.fromstring(content)  # noqa: S314 - only root can write it
         except (OSError, ElementTree.ParseError) as error:
-            raise OSError(f"supervisord does not answer ({error}). Run `fab provision`.") from None
+            raise OSError(
+                f"supervisord is not responding. Run `fab provision`. The error was: {error}"
+            ) from None
     structs = [{key.text or "": _value(value[0]) for key, value in struct}
                for struct in response.iter("struct")]  # fmt: skip
     if structs and structs[0].get("faultCode", ignored) != ignored:
-        raise OSError(f"supervisord refused {method}: {structs[0]['faultString']}")
+        raise OSError(f"supervisord rejected {method}: {structs[0]['faultString']}")
     return structs
 
 

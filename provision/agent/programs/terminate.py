@@ -52,7 +52,7 @@ class TerminateAll(Request[None]):
         deadline = time.monotonic() + KILL_SECONDS
         while remaining := _processes(folder, uids):
             if time.monotonic() > deadline:
-                raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}")
+                raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
             # supervisord first: otherwise it restarts programs that are killed before it.
             _send((one for one in remaining if "supervisord" in remaining[one]), signal.SIGKILL)
             # A reaper kills its program and ends last: without it, a new fork would escape.

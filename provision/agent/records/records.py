@@ -125,7 +125,8 @@ class Records:
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             reason = f"{error} is missing" if isinstance(error, KeyError) else error
             raise CorruptRecordError(
-                f"{path}: damaged: {reason}; undo that fault by hand, then remove the file"
+                f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
+                f" file. The error was: {reason}"
             ) from None
 
 
