@@ -1,1 +1,1 @@
-"""All access to Redis. lua/ has the functions that run inside it. Runs on hosts."""
+"""The Redis access layer used on hosts. The server-side functions are in lua/."""

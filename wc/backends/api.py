@@ -1,10 +1,12 @@
-"""Types and errors of calls to a replica, the same for each backend (redis/, sentinel/, raft/).
+"""Types and exceptions shared by the Redis, Sentinel and Raft backends.
 
-Every call is one or a few round trips to one replica. It raises Unavailable if the replica gave no
-answer, and Rejected, a subclass, if the replica answered with an error: the caller goes on with the
-other replicas. Every call may be repeated: a write is a merge, or changes nothing the second time.
-Sizes are in bytes, times in seconds. A dot is (origin, seq); a bitmap of dots has the format of
-`wc.core.bitmap`; a delta is packed counts (docs/formats.md).
+Each backend call makes one or a few round trips to a single replica. It raises Unavailable if the
+replica does not respond, or the subclass Rejected if it returns an error. In both cases the caller
+can carry on with the other replicas. Writes are idempotent, so calls are safe to retry.
+
+Sizes are in bytes and times are in seconds. A dot is an (origin, seq) pair that identifies a split,
+and sets of dots are stored as bitmaps (`wc.core.bitmap`). A delta holds a split's packed counts
+(docs/formats.md).
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from wc.jobs.manifests.splits import Split
 
 
 class Unavailable(Exception):
-    """A replica gave no answer. Whether a write happened there is unknown."""
+    """A replica did not respond, so a write may or may not have taken effect."""
 
     def __init__(self, replica: str, reason: str) -> None:
         super().__init__(f"replica {replica}: {reason}")
@@ -24,13 +26,18 @@ class Unavailable(Exception):
 
 
 class Rejected(Unavailable):
-    """A replica answered with an error. ``reason`` is its text: no memory left, no writes accepted,
-    or a wrong call."""
+    """A replica returned an error, whose message is in ``reason``.
+
+    For example, the replica may be out of memory or read-only, or the call may be invalid.
+    """
 
 
 class Claim(NamedTuple):
-    """A split to count, from the queue on the replica ``home``. ``deliveries`` is 1 for a new
-    lease, more after a takeover, and 0 for a speculative copy, which has no lease."""
+    """A split that a worker has claimed from the queue on replica ``home``.
+
+    ``deliveries`` is 1 for a new lease and higher after a takeover. It is 0 for a speculative copy,
+    which has no lease.
+    """
 
     home: str
     origin: str
@@ -41,7 +48,7 @@ class Claim(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """One split's result. ``entry`` is the split's queue entry, from its claim."""
+    """The result of counting a split, along with the ID of its queue ``entry``."""
 
     seq: int
     entry: str
@@ -49,8 +56,11 @@ class Commit(NamedTuple):
 
 
 class DueSplit(NamedTuple):
-    """A split of a stream, enqueued ``late`` seconds after it was due, with its number of
-    ``inputs``."""
+    """A streaming split that is ready to be enqueued.
+
+    ``late`` is the number of seconds since it became due, and ``inputs`` is the number of inputs it
+    contains.
+    """
 
     seq: int
     split: Split
@@ -58,14 +68,17 @@ class DueSplit(NamedTuple):
     inputs: int
 
 
-#: Latencies of a stream's inputs, from due time to commit. Stage (total, injection, queueing,
-#: processing) -> microseconds, to two significant digits -> number of inputs.
+#: Stream latency histograms, as {stage: {microseconds: number of inputs}}. The stages are total
+#: (due time to commit), injection, queueing and processing. Times have two significant digits.
 Latencies = dict[str, dict[int, int]]
 
 
 class Extent(NamedTuple):
-    """Extent of a publication: the number of ``words`` in the sorted set, of ``distinct`` words in
-    the result, and the ``limit`` on published words, 0 for all."""
+    """How much of a job's result has been published.
+
+    ``words`` is the size of the published sorted set and ``distinct`` is the number of words in the
+    full result. ``limit`` is the maximum number of words to publish, or 0 for no limit.
+    """
 
     words: int
     distinct: int
@@ -73,5 +86,5 @@ class Extent(NamedTuple):
 
     @property
     def complete(self) -> bool:
-        """True if every word is published, so that the count of an absent word is 0."""
+        """True if every word was published, so any word not found has a count of 0."""
         return self.words == self.distinct

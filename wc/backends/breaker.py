@@ -1,6 +1,6 @@
-"""A circuit breaker: it blocks calls to a failed replica until a probe succeeds.
+"""A circuit breaker that blocks calls to a failed replica until a probe succeeds.
 
-(Nygard, Release It!, 2007.) The probe runs in the background, so no work waits for it.
+Probes run in the background, so callers never wait for them. See Nygard, Release It!, 2007.
 """
 
 from __future__ import annotations
@@ -9,13 +9,16 @@ import threading
 import time
 from collections.abc import Callable
 
-#: Seconds between two probes: the pause doubles from the shortest to the longest (the default).
+#: The initial and default maximum delay between probes, in seconds. It doubles after each failure.
 SHORTEST_PAUSE, LONGEST_PAUSE = 0.1, 2.0
 
 
 class Breaker:
-    """The breaker of the replica ``name``. ``failed`` opens it. It closes when ``probe``, which
-    returns the reason for a failure, returns ""."""
+    """The circuit breaker for one replica.
+
+    Calling ``failed`` opens the breaker, and it closes again once ``probe`` succeeds. ``probe``
+    must return an error message, or an empty string on success.
+    """
 
     def __init__(
         self, probe: Callable[[], str], name: str, longest_pause: float = LONGEST_PAUSE
@@ -31,20 +34,20 @@ class Breaker:
 
     @property
     def closed(self) -> bool:
-        """True while calls may go through."""
+        """True if calls are allowed through."""
         return not self._open.is_set()
 
     @property
     def reason(self) -> str:
-        """Reason of the failure or of the latest failed probe; "" while the breaker is closed."""
+        """The most recent error message, or an empty string if the breaker is closed."""
         return self._reason if self._open.is_set() else ""
 
     def open_for(self) -> float:
-        """Return the seconds since the breaker opened; 0 while it is closed."""
+        """Return how many seconds the breaker has been open, or 0 if it is closed."""
         return time.monotonic() - self._opened_at if self._open.is_set() else 0.0
 
     def failed(self, reason: str) -> None:
-        """Open the breaker and begin to probe."""
+        """Open the breaker and start probing."""
         with self._lock:
             if self._open.is_set() or self._ended.is_set():
                 return

@@ -1,9 +1,11 @@
-"""Counts of failed calls to each replica, by kind: each process counts, and its host adds up.
+"""Count failed calls by replica and by kind of error.
 
-A kind is the code at the beginning of the server's error (OOM, READONLY, LOADING), `protocol` for a
-malformed reply, or `no answer`. An open circuit breaker sends no calls, so one error can stand for
-a longer outage. Each long-running process has a file below the jobs folder; its counts continue
-after a restart.
+The kind is the server's error code (such as OOM, READONLY or LOADING), `protocol` for a malformed
+reply, or `no answer`. No calls are sent while a circuit breaker is open, so a single error can
+represent a long outage.
+
+Each long-running process saves its counts to a file in the jobs directory, so they survive
+restarts. The host's totals are the sum of these files.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ import redis
 
 from wc.core.files import atomic_file
 
-#: {replica: {kind: {"count", "text": last error, "at": its time, seconds since the epoch}}}
+#: {replica: {kind: {"count", "text": latest message, "at": its Unix timestamp}}}
 Counts = dict[str, dict[str, dict[str, Any]]]
 
 FOLDER = ".errors"
@@ -29,7 +31,7 @@ _CODE = re.compile(r"[A-Z]{2,}\b")
 
 
 def kind_of(error: Exception, text: str) -> str:
-    """Return the kind of an error with the message ``text``."""
+    """Classify an error by its type and its message, ``text``."""
     if isinstance(error, redis.InvalidResponse):
         return "protocol"
     if code := _CODE.match(text):
@@ -40,7 +42,7 @@ def kind_of(error: Exception, text: str) -> str:
 
 
 class ErrorCounts:
-    """One process's errors with one replica. Thread-safe."""
+    """Thread-safe counters for this process's failed calls to one replica."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -58,7 +60,7 @@ class ErrorCounts:
 
 
 class ErrorFile:
-    """The file of one process, for ``read``: the counts before its start, plus the new ones."""
+    """The file that stores a process's error counts, including those from previous runs."""
 
     def __init__(self, jobs: Path, process: str) -> None:
         self._path = jobs / FOLDER / process
@@ -66,7 +68,7 @@ class ErrorFile:
         self._written: Counts = {}
 
     def write(self, counts: Counts) -> None:
-        """Write the counts if they have changed. A write error, such as a full disk, is ignored."""
+        """Save the counts if they have changed, ignoring write errors such as a full disk."""
         if counts == self._written:
             return
         with suppress(OSError):
@@ -77,13 +79,13 @@ class ErrorFile:
 
 
 def read(jobs: Path) -> Counts:
-    """Return the errors of all processes of this host."""
+    """Return the combined error counts for all processes on this host."""
     paths = (jobs / FOLDER).glob("*")
     return merged([_read(path) for path in paths if path.suffix != ".part"])
 
 
 def merged(parts: Iterable[Mapping[str, Mapping[str, Mapping[str, Any]]]]) -> Counts:
-    """Add up counts; each kind keeps its latest text."""
+    """Sum error counts, keeping the most recent message for each kind."""
     total: Counts = {}
     for counts in parts:
         for replica, kinds in counts.items():
@@ -96,7 +98,7 @@ def merged(parts: Iterable[Mapping[str, Mapping[str, Mapping[str, Any]]]]) -> Co
 
 
 def _read(path: Path) -> Counts:
-    """Return a file's counts; {} if it is missing or damaged, as after a power cut."""
+    """Load error counts from a file, or return {} if it is missing or corrupt."""
     try:
         counts: Counts = json.loads(path.read_text())
         return merged([counts])

@@ -1,7 +1,8 @@
-"""The replication modes, and the replicas that each mode opens.
+"""Open the right kind of replica for each replication mode.
 
-In crdt mode every server is a replica, and the servers know nothing of each other. The other modes
-have one replica, made of one or more servers. All modes offer the same calls.
+In crdt mode, every server is an independent replica that is unaware of the others. The other modes
+have a single logical replica backed by one or more servers. The interface is the same in every
+mode.
 """
 
 from __future__ import annotations
@@ -31,23 +32,23 @@ _MODES: dict[str, Callable[[Config, str], list[Replica]]] = {
     "raft": _raft,
 }
 
-#: Seconds for which a command waits until the only replica takes writes: a server may be restarting
-#: or, on a busy machine, a failover may be under way. (Long-running programs retry by themselves.)
+#: How many seconds a command waits for the sole replica to accept writes, to allow for a restart or
+#: a slow failover. Long-running processes have their own retry loops.
 WRITE_TIMEOUT = {"crdt": 0.0, "single": 5.0, "wait": 15.0, "raft": 5.0}
 
 
 def open_replicas(config: Config, user: str) -> list[Replica]:
-    """Open all replicas as the Redis user ``user``; the own host's replica comes first."""
+    """Open all replicas as the given Redis user, listing this host's replica first."""
     return sorted(_MODES[config.replication](config, user), key=lambda r: r.name != config.host)
 
 
 def own_replica(config: Config) -> Replica:
-    """Open a host's own replica, or the cluster's only one if the host has none."""
+    """Open this host's replica, falling back to the cluster's single shared replica."""
     return open_replicas(config, "driver")[0]
 
 
 def own_server(config: Config, user: str) -> Replica:
-    """Open a host's own Redis server, in any mode. Raises ConfigError if the host has none."""
+    """Connect directly to this host's Redis server. Raises ConfigError if there is none."""
     for address in config.servers or config.replicas:
         if address.name == config.host:
             return server(address, user, config.password(user))

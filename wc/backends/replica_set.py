@@ -1,7 +1,8 @@
-"""All replicas as one process sees them: it asks them in parallel, and watches them.
+"""Query all replicas in parallel and monitor their health.
 
-After the first answer, the other replicas have a short grace period. A slower replica is treated as
-unavailable; its call may still arrive. So a partition delays a process once, not once a split.
+Once one replica has responded, the others get a short grace period. Any replica that misses it is
+treated as unavailable, although it may still receive the call. This way, a partition delays a
+process only once rather than on every split.
 """
 
 from __future__ import annotations
@@ -22,31 +23,31 @@ from wc.core.flow import pacing
 
 T = TypeVar("T")
 
-#: Grace period after the first answer: GRACE_SECONDS, plus GRACE_TIMES the time of that answer.
+#: The grace period is GRACE_SECONDS plus GRACE_TIMES times the latency of the first response.
 GRACE_SECONDS, GRACE_TIMES = 0.5, 3.0
-#: Drivers and repair wait so many round trips longer: else they would never hear a distant replica.
-#: Workers do not, as repair brings it what it misses.
+#: Drivers and repair wait this many extra round trips so that distant replicas can respond. Workers
+#: do not, because repair will deliver any commits that a replica misses.
 GRACE_ROUND_TRIPS = 10
-#: Seconds between two checks of all replicas in the background.
+#: The interval between background health checks, in seconds.
 WATCH_SECONDS = 1.0
 
 
 class ReplicaSet:
-    """The replicas. The first of ``all`` belongs to the caller's host."""
+    """Clients for all replicas. This host's replica comes first in ``all``."""
 
     def __init__(self, config: Config, user: str) -> None:
         self.all = open_replicas(config, user)
         self.by_name = {replica.name: replica for replica in self.all}
-        # An abandoned call holds a thread until its time-out.
         self._jobs = config.jobs
+        # An abandoned call ties up a thread until it times out.
         self._pool = ThreadPoolExecutor(max(1, 4 * len(self.all)), thread_name_prefix="replica")
         self._ended = threading.Event()
         self._grace_trips = 0 if user == "worker" else GRACE_ROUND_TRIPS
 
     def watch(self, process: str) -> None:
-        """Check all replicas periodically in the background, and write the error counts to a file.
+        """Start a background thread that checks the replicas and saves their error counts.
 
-        For long-running processes. ``process`` is the process's name on its host.
+        This is meant for long-running processes. ``process`` identifies the caller on its host.
         """
         errors = ErrorFile(self._jobs, process)
         watch = threading.Thread(
@@ -56,14 +57,14 @@ class ReplicaSet:
 
     def _watch(self, errors: ErrorFile) -> None:
         while not self._ended.wait(pacing.interval(WATCH_SECONDS, len(self.all))):
-            # In parallel: else a host that is cut off waits for one replica after the other.
+            # Check in parallel so that an isolated host does not wait for each timeout in turn.
             with suppress(RuntimeError):  # the pool has just been closed
                 wait([self._pool.submit(replica.check) for replica in self.all])
             counts = {replica.name: replica.errors.kinds() for replica in self.all}
             errors.write({name: kinds for name, kinds in counts.items() if kinds})
 
     def ping(self) -> None:
-        """Find replicas that do not answer within the grace period, rather than by a time-out."""
+        """Ping all replicas to detect unresponsive ones without waiting for a full timeout."""
         self.ask_all(lambda replica: replica.client.ping())
 
     def available(self) -> list[Replica]:
@@ -71,17 +72,18 @@ class ReplicaSet:
         return [replica for replica in self.all if replica.available()]
 
     def failure_reasons(self) -> dict[str, str]:
-        """Return the reasons of replicas that are unavailable or have just refused a call."""
+        """Return the error for each replica that is unavailable or recently rejected a call."""
         reasons = {replica.name: replica.failure_reason() for replica in self.all}
         return {name: reason for name, reason in reasons.items() if reason}
 
     def ask_all(
         self, work: Callable[[Replica], T], among: Iterable[Replica] | None = None
     ) -> dict[str, T]:
-        """Run ``work`` with each available replica, or those ``among``; return answers by name.
+        """Run ``work`` on replicas in parallel and return the results by replica name.
 
-        A replica that failed, or was too slow after the first answer, is absent from the result. It
-        may still have done the work, or do it later. ``troubles`` returns the reasons.
+        ``among`` defaults to all available replicas. Replicas that fail or miss the grace period
+        are omitted from the result, although they may still carry out the work. Use
+        ``failure_reasons`` to find out what went wrong.
         """
         replicas = self.available() if among is None else list(among)
         if len(replicas) == 1:
@@ -104,7 +106,7 @@ class ReplicaSet:
 def _in_time(
     calls: Iterable[Future[tuple[T] | None]], grace: float
 ) -> set[Future[tuple[T] | None]]:
-    """Wait for the calls; return those that exceeded the grace period."""
+    """Wait for the calls and return any that are still pending after the grace period."""
     started = time.monotonic()
     waiting = set(calls)
     while waiting:

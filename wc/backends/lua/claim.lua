@@ -1,4 +1,4 @@
--- Claims. A claim leases a split to one worker, which renews the lease while it counts.
+-- Claiming a split leases it to one worker, which renews the lease while it counts.
 
 -- Parses a value of `started`: "SECONDS BYTES".
 local function parse_started(text)
@@ -6,19 +6,20 @@ local function parse_started(text)
   return tonumber(seconds), tonumber(bytes)
 end
 
--- Returns the length of a split in bytes. It does not use cjson, which refuses the escapes of bytes in file
--- names that are not UTF-8. A task ends with [..., length, size, mtime, compression] or [[files], 0, length].
+-- Returns a split's length in bytes. This avoids cjson, which rejects the escapes used for
+-- non-UTF-8 file names. A task ends with [..., length, size, mtime, compression] or [[files], 0,
+-- length].
 local function bytes_of(task)
   return string.match(task, ', (%d+), %d+, %-?%d+, "[^"]*"%]$') or string.match(task, '%], 0, (%d+)%]$')
 end
 
--- Returns true if an entry's values are a split; false if the entry is deleted, or another program has added it.
+-- Returns true if an entry holds a split, or false if it was deleted or added by another program.
 local function is_split(seq, task)
   return task and string.match(seq, '^%d+$') and bytes_of(task)
 end
 
 -- KEYS tasks, started for each origin; ARGV consumer, maximum number of splits, the origins.
--- Leases free splits, all of one origin, and removes entries that are no splits.
+-- Leases unclaimed splits from a single origin and removes any entries that are not splits.
 -- Returns [origin, entry, seq, task] for each split.
 local function claim(keys, args)
   local claimed = {}
@@ -37,7 +38,7 @@ local function claim(keys, args)
           settle(tasks, { entry })
         end
       end
-      with_all('HSET', started, begun) -- a split that was given up and put back gets a new start time
+      with_all('HSET', started, begun) -- a failed split gets a new start time when it is retried
       return claimed
     end
   end

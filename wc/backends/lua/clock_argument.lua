@@ -1,6 +1,6 @@
--- The clock for Raft: the time is an argument. Each node of a Raft cluster runs every function by itself,
--- and all must get the same result. So a function may not read a clock: its first argument is the time in
--- seconds (wc/backends/raft/timed_calls.py).
+-- The clock used with Raft. Every node runs each function independently and must get the same
+-- result, so functions cannot read the system clock. Instead, the caller passes the time in seconds
+-- as the first argument (wc/backends/raft/timed_calls.py).
 
 local called_at
 
@@ -19,7 +19,7 @@ local function register(name, callback)
   redis.register_function(name, timed(with_types(callback)))
 end
 
--- Registers a function that writes nothing.
+-- Registers a read-only function.
 local function register_reader(name, callback)
   redis.register_function({ function_name = name, callback = timed(with_types(callback)), flags = { 'no-writes' } })
 end

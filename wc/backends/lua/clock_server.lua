@@ -1,4 +1,4 @@
--- The clock of an ordinary Redis: the server's own.
+-- The clock used with plain Redis, which reads the server's time.
 
 local function seconds_now()
   local now = redis.call('TIME')
@@ -9,7 +9,7 @@ local function register(name, callback)
   redis.register_function(name, with_types(callback))
 end
 
--- Registers a function that writes nothing.
+-- Registers a read-only function.
 local function register_reader(name, callback)
   redis.register_function({ function_name = name, callback = with_types(callback), flags = { 'no-writes' } })
 end

@@ -1,10 +1,10 @@
--- A worker's commit: it merges deltas and, on the Redis with the queue, ends the leases in the same step. It
--- also records the splits' pace, for speculation, and their latency, for people.
+-- A commit merges a worker's deltas and, on the server that holds the queue, releases their leases
+-- in the same step. It also records each split's pace for speculation and its latency for reports.
 
--- Number of latest splits whose pace, and whose latency, is kept.
-local PACE_MOST, LATENCY_MOST = 101, 10000
+-- How many recent pace and latency samples to keep.
+local MAX_PACE_SAMPLES, MAX_LATENCY_SAMPLES = 101, 10000
 
--- Adds values to the front of a list, and cuts the list to `limit` values.
+-- Prepends values to a list and trims it to `limit` items.
 local function push(list, values, limit)
   if #values > 0 then
     with_all('LPUSH', list, values)
@@ -12,7 +12,7 @@ local function push(list, values, limit)
   end
 end
 
--- Replaces the start times of finished splits by their paces.
+-- Records the pace of each finished split and removes its start time.
 local function note_paces(started, copies, pace, seqs)
   local now, begun, paces = seconds_now(), {}, {}
   for _, seq in ipairs(seqs) do
@@ -23,16 +23,16 @@ local function note_paces(started, copies, pace, seqs)
       paces[#paces + 1] = string.format('%.6f %d', now - first_claim, bytes)
     end
   end
-  push(pace, paces, PACE_MOST)
+  push(pace, paces, MAX_PACE_SAMPLES)
   with_all('HDEL', started, begun)
   if redis.call('EXISTS', copies) == 1 then
     with_all('HDEL', copies, begun)
   end
 end
 
--- KEYS results, tasks, started, copies, pace, latency, stats; of a stream also injected, histogram
--- ARGV origin, then triples (seq, entry, delta). On the Redis whose queue the split came from, `entry` is its
--- queue entry, which is settled too; elsewhere it is ''.
+-- KEYS results, tasks, started, copies, pace, latency, stats, and for streams injected, histogram
+-- ARGV origin, then triples (seq, entry, delta).
+-- `entry` is the queue entry to settle, or '' if the split came from another server's queue.
 -- Returns 1 (applied) or 0 (duplicate) for each dot.
 local function commit(keys, args)
   local tasks, started, copies, pace, latency, stats, injected, histogram = unpack(keys, #RESULTS + 1)
@@ -56,7 +56,7 @@ local function commit(keys, args)
       end
     end
   end
-  push(latency, waits, LATENCY_MOST)
+  push(latency, waits, MAX_LATENCY_SAMPLES)
   if histogram then
     note_latencies(started, injected, histogram, fresh)
   end
@@ -70,9 +70,10 @@ end
 
 -- KEYS results, tasks, started, copies, pace, latency, stats, counts
 -- ARGV origin, seq, entry ('' as in wc_commit), an empty delta, then pairs (count, word).
--- A commit without deltas, for comparison (docs/labs.md): applies the dot with the empty delta and, if it was
--- new, adds the counts to the published sorted set. Returns 1, or 0 for a duplicate. This is the only function
--- with work per word; Redis answers no other client meanwhile.
+-- Commits without storing a delta, as a baseline for comparison (docs/labs.md). Applies the dot
+-- with the empty delta and, if it is new, adds the counts to the published sorted set. Returns 1,
+-- or 0 for a duplicate. This is the only function that does per-word work, and it blocks all other
+-- clients while it runs.
 local function commit_increments(keys, args)
   local counts = keys[#keys]
   local new = commit(keys, { args[1], args[2], args[3], args[4] })[1]

@@ -1,8 +1,8 @@
--- Compaction: one sum, the base, replaces the deltas of an origin's dots 1..through. The base does not contain
--- the excluded dots, which were retracted before it was made. Readers subtract the negatives: the counts of
--- dots that were retracted afterwards. A base changes no value and no digest, whichever dots it covers.
+-- Compaction replaces the deltas for an origin's dots 1..through with their sum, called the base.
+-- Dots retracted before the base was built are excluded from it. Counts for dots retracted later
+-- are stored as negatives, which readers subtract. Compaction never changes a count or a digest.
 
--- Returns the set bits of a bitmap (a value from GET) up to `last`, ascending.
+-- Returns the positions of the set bits up to `last` in a bitmap string, in ascending order.
 local function members(bitmap, last)
   local seqs = {}
   for byte = 1, math.min(#bitmap, math.floor(last / 8) + 1) do
@@ -24,9 +24,10 @@ local function contains(bitmap, seq)
   return value ~= nil and bit.band(value, bit.rshift(0x80, seq % 8)) ~= 0
 end
 
--- Sets bits 1..last: whole bytes in one call, the other bits one by one.
+-- Sets bits 1..last, writing whole bytes in one call and the remaining bits individually.
 local function set_up_to(bitmap, last)
-  local bytes = math.floor((last + 1) / 8) -- bytes 1..bytes-1 get all bits; in byte 0, bit 0 is not a dot
+  -- bytes 1..bytes-1 are filled, but not byte 0 (there is no dot 0)
+  local bytes = math.floor((last + 1) / 8)
   if bytes > 1 then
     redis.call('SETRANGE', bitmap, 1, string.rep('\255', bytes - 1))
   end
@@ -50,11 +51,11 @@ local function digest_up_to(r, origin, old_through, old_digest, through)
 end
 
 -- KEYS results, staged; ARGV origin, through, excluded (bitmap), digest, then pairs (seq, delta).
--- Makes `staged` the origin's base: the sum of dots 1..through without the excluded ones. `digest` is the
--- digest of dots 1..through. The replica then has all these dots, also those that it lacked.
--- The pairs are the deltas of dots that are retracted here and that the new base still contains.
--- Returns 1, or 0 if the present base covers as many dots. Fails with BEHIND, and changes nothing, if the delta
--- of such a dot is neither in the arguments nor on this replica.
+-- Installs `staged` as the origin's base, which is the sum of dots 1..through minus the excluded
+-- ones. `digest` covers dots 1..through, all of which count as applied afterwards. The pairs supply
+-- deltas for dots that this replica has retracted but the new base still includes.
+-- Returns 1, or 0 if the current base is already up to date. Fails with BEHIND, without changing
+-- anything, if a required delta is neither in the arguments nor on this replica.
 local function rebase(keys, args)
   local r, staged = results(keys), keys[#RESULTS + 1]
   local origin, through, excluded, digest = args[1], tonumber(args[2]), args[3], args[4]
@@ -115,8 +116,9 @@ local function rebase(keys, args)
   return 1
 end
 
--- KEYS results; ARGV origin, then seqs. Removes the deltas of those dots that the base covers. Callers pass a
--- few dots at a time, so that other clients do not wait long. Returns the number of removed deltas.
+-- KEYS results; ARGV origin, then seqs.
+-- Deletes the given deltas if the base covers them, and returns how many were deleted. Callers pass
+-- small batches to avoid blocking other clients.
 local function trim(keys, args)
   local r = results(keys)
   local through = base_of(r, args[1])

@@ -1,7 +1,7 @@
--- A replica's data about a job as a whole: totals, manifests, dead splits.
+-- Job-level state on a replica: totals, manifests and dead splits.
 
 -- KEYS manifest; ARGV origin, revision, total, number of retracted dots.
--- Declares a revision of the origin's manifest complete. An older revision changes nothing.
+-- Marks a revision of the origin's manifest as complete. Older revisions are ignored.
 local function seal(keys, args)
   local origin = args[1]
   local known = redis.call('HGET', keys[1], origin .. '/revision')
@@ -18,8 +18,8 @@ local function seal(keys, args)
   return tonumber(args[2])
 end
 
--- KEYS files; ARGV origin, revision, packed manifest. Stores the manifest if its revision is later than that
--- of the copy here. Returns 1 if it was stored, else 0.
+-- KEYS files; ARGV origin, revision, packed manifest.
+-- Stores the manifest if it is newer than the local copy. Returns 1 if it was stored, otherwise 0.
 local function keep(keys, args)
   local known = redis.call('HGET', keys[1], args[1] .. '/revision')
   if known and tonumber(known) >= tonumber(args[2]) then
@@ -29,10 +29,10 @@ local function keep(keys, args)
   return 1
 end
 
--- KEYS dead, applied, retracted, manifest (not in an earlier version's call)
+-- KEYS dead, applied, retracted, manifest (older versions omit the manifest)
 -- ARGV origin, then pairs (seq, error as JSON).
--- Marks splits as dead that were given up elsewhere, unless they are settled here, or this replica has a later
--- attempt. Returns the number of new dead splits.
+-- Records splits that failed permanently on another replica, unless they are settled here or have
+-- since been retried. Returns the number of splits newly marked as dead.
 local function bury(keys, args)
   local new, attempt = 0, attempt_of(keys[4], args[1])
   for i = 2, #args, 2 do
@@ -45,9 +45,9 @@ local function bury(keys, args)
   return new
 end
 
--- KEYS manifest, dead, errors; ARGV origin, attempt. Starts an attempt at the origin's dead splits: deaths in
--- earlier attempts do not count, also if they are reported later. Returns the number of splits that were dead
--- here.
+-- KEYS manifest, dead, errors; ARGV origin, attempt.
+-- Starts a new attempt at the origin's dead splits. Failures from earlier attempts are ignored from
+-- now on, even if they are reported late. Returns the number of dead splits cleared.
 local function revive(keys, args)
   local attempt, gone = tonumber(args[2]), {}
   if attempt_of(keys[1], args[1]) < attempt then
@@ -64,22 +64,24 @@ local function revive(keys, args)
   return #gone
 end
 
--- Returns the digest of the published dots; '' if words of the published set are lost. `counts` and `extent` are
--- nil in an earlier version's call.
+-- Returns the digest of the published dots, or '' if the published set has lost words. Older
+-- versions do not pass `counts` and `extent`.
 local function published_state(published, counts, extent)
   local state = redis.call('GET', published) or ''
   local said = extent and redis.call('HMGET', extent, 'state', 'words') or {}
-  local words = said[1] == state and redis.pcall('ZCARD', counts) -- an earlier version's ACL may deny it
+  -- an older version's ACL may deny this
+  local words = said[1] == state and redis.pcall('ZCARD', counts)
   return type(words) == 'number' and words < tonumber(said[2]) and '' or state
 end
 
--- KEYS manifest, files, digest, dead, stats, published, voids, bases, then applied, retracted for each origin, then
--- deltas, negatives, taken, base for each, counts, extent (these not in an earlier version's call); ARGV the
--- origins.
--- Returns JSON: {"origins": {ORIGIN: {...}}, "stats": {}, "published": string, "attempts": {ORIGIN: number of
--- the latest attempt at its dead splits}}. The fields of an origin: total (-1 until sealed), revision, due
--- (number of dots that the sealed manifest retracts), high, files (revision of the manifest's copy, -1 without
--- one), applied, retracted, voids, dead, through, digest, lost (number of dots whose counts are lost).
+-- KEYS manifest, files, digest, dead, stats, published, voids, bases, then applied, retracted for
+-- each origin, then deltas, negatives, taken, base for each origin, then counts, extent (older
+-- versions omit everything from deltas onward); ARGV the origins.
+-- Returns JSON: {"origins": {ORIGIN: {...}}, "stats": {}, "published": string, "attempts": {ORIGIN:
+-- latest retry number}}. Each origin has these fields: total (-1 until sealed), revision, due
+-- (number of dots that the sealed manifest retracts), high, files (revision of the stored manifest,
+-- or -1), applied, retracted, voids, dead, through, digest, lost (number of dots whose counts are
+-- missing).
 local function status(keys, args)
   local dead = {}
   for _, dot in ipairs(redis.call('HKEYS', keys[4])) do
@@ -106,7 +108,7 @@ local function status(keys, args)
       through = (base_of(r, origin)),
       dead = dead[origin] or 0,
       digest = redis.call('HGET', keys[3], origin) or '',
-      lost = r.deltas and lost_counts(r, origin), -- an earlier version's caller knows no such field
+      lost = r.deltas and lost_counts(r, origin), -- older versions do not accept this field
     }
   end
   local stats = { duplicates = 0, takeovers = 0, speculations = 0, failures = 0, wasted_ms = 0 }

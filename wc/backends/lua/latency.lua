@@ -1,8 +1,8 @@
--- The latency of a stream's inputs, from due time to commit, by this server's clock. Each stage has a
--- histogram, so memory does not grow with the number of inputs.
+-- Measures stream latency from an input's due time to its commit, using this server's clock. Each
+-- stage is recorded in a histogram, so memory use does not grow with the number of inputs.
 
--- A histogram has two significant digits: it keeps the first eight bits of values from 256 on, like
--- HdrHistogram (hdrhistogram.org).
+-- Values of 256 or more are truncated to their top eight bits, which preserves two significant
+-- digits, as in HdrHistogram (hdrhistogram.org).
 local EXACT = 256
 
 local function bucket(seconds)
@@ -31,7 +31,7 @@ local function inject(keys, args)
   return queue_length(keys[1])
 end
 
--- Adds the latencies of committed splits' inputs to the histogram: the total, and each stage.
+-- Adds the total and per-stage latencies of the committed inputs to the histogram.
 local function note_latencies(started, injected, histogram, seqs)
   local now, counts, measured = seconds_now(), {}, {}
   for _, seq in ipairs(seqs) do

@@ -1,11 +1,12 @@
--- The merge: it adds dots to P (applied) and N (retracted). Only three other functions change these bitmaps:
--- `rebase`, which sets the bits that a base covers, and `forget` and `recheck` (repair.lua).
+-- Merging adds dots to P (applied) and N (retracted). The only other functions that change these
+-- bitmaps are `rebase`, which sets the bits that a base covers, and `forget` and `recheck` in
+-- repair.lua.
 
 -- First and last byte of the content checksum in a delta's header (docs/formats.md).
 local SUM_FIRST, SUM_LAST = 5, 20
 local NO_DIGEST = '0000000000000000000000000000000000000000'
 
--- XORs a digest into `sum`, which has it as five numbers.
+-- XORs a hex digest into `sum`, an array of five 32-bit integers.
 local function xor_into(sum, hex)
   for i = 1, 5 do
     sum[i] = bit.bxor(sum[i] or 0, tonumber(string.sub(hex, 8 * i - 7, 8 * i), 16))
@@ -40,7 +41,7 @@ local function note_digest(r, origin, change)
   redis.call('HSET', r.digest, origin, before and xor_hex(before, change) or change)
 end
 
--- Returns `through`, the last dot that the base covers, and the digest of dots 1..through; 0 without a base.
+-- Returns the last dot that the base covers (0 if there is no base) and the digest up to that dot.
 local function base_of(r, origin)
   local text = redis.call('HGET', r.bases, origin)
   if not text then
@@ -50,9 +51,10 @@ local function base_of(r, origin)
   return tonumber(through), digest
 end
 
--- Adds dots to P, from lists of their seqs and deltas. Returns true (new here) or false (duplicate) for each.
--- Lua copies its arguments twice. So a caller stores a large delta in `deltas` first, in the same transaction,
--- and passes only its head. All counts are stored before the first dot is marked as applied.
+-- Adds dots to P, given parallel lists of seqs and deltas. Returns true for each new dot and false
+-- for each duplicate. All counts are stored before any dot is marked as applied.
+-- Arguments are copied twice on their way into Lua, so callers write large deltas directly to the
+-- `deltas` hash in the same transaction and pass only the header.
 local function merge(r, origin, seqs, deltas)
   local retractions = redis.call('EXISTS', r.retracted) == 1
   local deaths = redis.call('EXISTS', r.dead) == 1
@@ -69,7 +71,7 @@ local function merge(r, origin, seqs, deltas)
       xor_into(sum, dot_digest(origin, seq, delta))
       new[#new + 1] = seq
     elseif stored and tonumber(seq) <= base_of(r, origin) then
-      redis.call('HDEL', r.deltas, seq) -- the base has it
+      redis.call('HDEL', r.deltas, seq) -- already included in the base
     end
   end
   if #new > 0 then
@@ -87,8 +89,8 @@ local function merge(r, origin, seqs, deltas)
   return result
 end
 
--- Adds a dot to N. Returns 1 if it is new there, 0 if not. Returns -1, and changes nothing, if the base
--- covers the dot and `delta` is empty.
+-- Adds a dot to N. Returns 1 if it was added or 0 if it was already there. Returns -1 without
+-- changing anything if the base covers the dot and `delta` is empty.
 local function mark(r, origin, seq, delta)
   if redis.call('GETBIT', r.retracted, seq) == 1 then
     return 0
@@ -116,7 +118,7 @@ local function as_numbers(truths)
   return truths
 end
 
--- KEYS results; ARGV origin, then pairs (seq, delta). Applies dots of another replica.
+-- KEYS results; ARGV origin, then pairs (seq, delta). Applies dots copied from another replica.
 -- Returns 1 (applied) or 0 (duplicate) for each dot.
 local function apply(keys, args)
   local seqs, deltas = {}, {}

@@ -1,20 +1,21 @@
--- The queues of splits, one for each origin. A Redis holds the queue of its own host, and those of origins that
--- its host's driver has adopted. A split stays in its queue until it is settled: applied, retracted or
--- dead. queue_streams.lua and queue_sorted_sets.lua store the queues.
+-- Each origin has a queue of splits. A Redis server holds the queues for its own host and for any
+-- origins that the host has adopted. A split stays queued until it is settled (applied, retracted
+-- or dead). Storage is implemented in queue_streams.lua and queue_sorted_sets.lua.
 
--- Returns true if a dot is applied or retracted: it needs no counting, and cannot be given up. `applied` is nil
--- in an earlier version's call.
+-- Returns true if a dot is applied or retracted, in which case it does not need counting and cannot
+-- be marked as dead. Older versions do not pass `applied`.
 local function is_settled(applied, retracted, seq)
   return (applied and redis.call('GETBIT', applied, seq) == 1) or redis.call('GETBIT', retracted, seq) == 1
 end
 
--- Returns how often an origin's dead splits were put back. Deaths in earlier attempts do not count. `manifest`
--- is nil in an earlier version's call.
+-- Returns how many times an origin's dead splits have been retried. Failures from earlier attempts
+-- are ignored. Older versions do not pass `manifest`.
 local function attempt_of(manifest, origin)
   return manifest and tonumber(redis.call('HGET', manifest, origin .. '/attempt') or 0) or 0
 end
 
--- Returns the attempt in which a split died. A value of `dead` begins with it, unless it was the first.
+-- Extracts the attempt number from the start of a `dead` value. It is omitted for the first
+-- attempt.
 local function died_in(text)
   return tonumber(string.match(text, '^{"attempt": (%d+)') or 0)
 end
@@ -28,8 +29,8 @@ local function give_up(dead, manifest, origin, seq, text)
 end
 
 -- KEYS tasks, manifest; ARGV origin, then pairs (seq, task), seq ascending.
--- Adds the splits above the high-water mark, so that a driver that retries adds nothing twice. Makes the queue
--- if it is missing. Returns the number of added splits.
+-- Enqueues only the splits above the high-water mark, so that retries do not create duplicates.
+-- Creates the queue if necessary. Returns the number of splits added.
 local function enqueue(keys, args)
   local tasks, manifest = keys[1], keys[2]
   local origin = args[1]
@@ -51,9 +52,9 @@ local function enqueue(keys, args)
   return added
 end
 
--- KEYS tasks, applied, retracted; ARGV pairs (seq, task). Makes every entry of the queue claimable, unless it
--- is leased. Then puts back lost splits: those that are neither applied, retracted nor queued. Returns the number
--- of added splits.
+-- KEYS tasks, applied, retracted; ARGV pairs (seq, task).
+-- Makes every unleased entry claimable, then requeues any of the given splits that are not applied,
+-- retracted or already queued. Returns the number of splits added.
 local function requeue(keys, args)
   restore_queue(keys[1])
   local added, queued = 0, #args > 0 and queued_seqs(keys[1])
@@ -66,8 +67,9 @@ local function requeue(keys, args)
   return added
 end
 
--- KEYS tasks, started, copies; ARGV pairs (seq, entry). Ends the leases of splits that need no counting, because
--- they are retracted, or inside another replica's base.
+-- KEYS tasks, started, copies; ARGV pairs (seq, entry).
+-- Dequeues splits that do not need counting because they are retracted or already included in
+-- another replica's base.
 local function drop(keys, args)
   local entries = {}
   for i = 1, #args, 2 do

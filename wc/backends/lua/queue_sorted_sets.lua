@@ -1,12 +1,12 @@
--- A queue for Raft, which has no streams: a sorted set of entries, and a hash with their content. Free entries
--- have negative scores, in the order of seq, and so come before leased ones. The score of a leased entry is the
--- time of its last renewal in ms.
+-- The queue used with Raft, which does not support streams. Entries are kept in a sorted set and
+-- their contents in a hash. Unclaimed entries have negative scores in seq order, so they sort
+-- before leased ones. A leased entry's score is the time of its last renewal in ms.
 --
 -- {job}:tasks:ORIGIN    sorted set  entry -> seq - UNLEASED, or the time of the lease's last renewal, ms
 -- {job}:entries:ORIGIN  hash        entry -> "SEQ TASK"; entry/lease -> "DELIVERIES CONSUMER"
 --
--- A lease is {entry, consumer, idle in ms, deliveries}. Functions here take the sorted set's name, but a call
--- from outside must pass both keys.
+-- A lease is {entry, consumer, idle in ms, deliveries}. These functions take only the sorted set's
+-- name, but clients must declare both keys.
 
 local UNLEASED = 2 ^ 52
 TYPES.tasks = 'zset'
@@ -23,10 +23,10 @@ local function ms_now()
   return math.floor(seconds_now() * 1000)
 end
 
-local function make_queue() -- nothing to do: the first entry makes the queue
+local function make_queue() -- no-op: the first entry creates the queue
 end
 
-local function restore_queue() -- nothing to do: every score is free or a lease
+local function restore_queue() -- no-op: every entry is either unclaimed or leased
 end
 
 local function queue_length(tasks)
@@ -44,7 +44,7 @@ local function added_at(entry)
   return tonumber(string.match(entry, '^(%d+)-')) / 1e3
 end
 
--- Returns a split's seq and task; nil if the entry is settled.
+-- Returns a split's seq and task, or nil if the entry is settled.
 local function read_entry(tasks, entry)
   return string.match(redis.call('HGET', entries_of(tasks), entry) or '', '^(%d+) (.*)$')
 end
@@ -88,18 +88,18 @@ local function leases(tasks, first, last, limit)
   return result
 end
 
--- Returns the lease of an entry; nil without one.
+-- Returns an entry's lease, or nil if it is not leased.
 local function lease_of(tasks, entry)
   local renewed = tonumber(redis.call('ZSCORE', tasks, entry) or -1)
   return renewed >= 0 and as_lease(tasks, entry, renewed) or nil
 end
 
--- Returns up to `limit` leases, those with the oldest renewals first.
+-- Returns up to `limit` leases, least recently renewed first.
 local function leases_of(tasks, limit)
   return leases(tasks, 0, '+inf', limit)
 end
 
--- Returns up to `limit` leases that were not renewed for `idle` ms.
+-- Returns up to `limit` leases that have not been renewed for `idle` ms.
 local function expired_leases(tasks, idle, limit)
   return leases(tasks, 0, string.format('%.0f', ms_now() - idle), limit)
 end
@@ -108,12 +108,12 @@ local function renew_lease(tasks, lease)
   redis.call('ZADD', tasks, string.format('%.0f', ms_now()), lease[1])
 end
 
--- Gives an expired lease to another consumer, and adds one delivery.
+-- Transfers an expired lease to another consumer and increments its delivery count.
 local function take_lease(tasks, consumer, lease)
   lease_until_renewed(tasks, lease[1], consumer, lease[4] + 1, ms_now())
 end
 
--- Makes a lease look unrenewed for `idle` ms, and takes back its last delivery.
+-- Sets a lease's idle time to `idle` ms and decrements its delivery count.
 local function age_lease(tasks, lease, idle)
   lease_until_renewed(tasks, lease[1], lease[2], math.max(0, lease[4] - 1), math.max(0, ms_now() - idle))
 end

@@ -1,13 +1,13 @@
--- A queue as a stream with one consumer group. The group's pending entries are the leases: each has a consumer,
--- an idle time, and a number of deliveries. A renewal sets the idle time to 0.
+-- A queue backed by a stream with one consumer group. The group's pending entries serve as leases,
+-- and renewing a lease resets its idle time.
 --
--- A lease is {entry, consumer, idle in ms, deliveries}. Without the group there is no lease and nothing to
--- claim, until the driver makes it again.
+-- A lease is {entry, consumer, idle in ms, deliveries}. If the group is deleted, its leases are
+-- lost and nothing can be claimed until the driver recreates it.
 
 local GROUP = 'workers'
 TYPES.tasks = 'stream'
 
--- Returns a reply; nil if it is an error with this code. Any other error ends the function.
+-- Returns the reply, or nil if it is an error with the given code. Other errors are raised.
 local function nil_if(code, reply)
   if type(reply) ~= 'table' or not reply.err then
     return reply
@@ -16,8 +16,8 @@ local function nil_if(code, reply)
   end
 end
 
--- Makes the stream and its group if one of them is missing. A new group starts at the beginning of the stream,
--- which has all splits that are not settled.
+-- Creates the stream and its group if either is missing. A new group reads from the start of the
+-- stream, which holds every unsettled split.
 local function make_queue(tasks)
   nil_if('BUSYGROUP', redis.pcall('XGROUP', 'CREATE', tasks, GROUP, '0', 'MKSTREAM'))
 end
@@ -35,7 +35,7 @@ local function added_at(entry)
   return tonumber(string.match(entry, '^(%d+)-')) / 1e3
 end
 
--- Returns a split's seq and task; nil if the entry is settled.
+-- Returns a split's seq and task, or nil if the entry is settled.
 local function read_entry(tasks, entry)
   local rows = redis.call('XRANGE', tasks, entry, entry)
   if #rows == 1 then
@@ -67,17 +67,17 @@ local function pending(tasks, ...)
   return nil_if('NOGROUP', redis.pcall('XPENDING', tasks, GROUP, ...)) or {}
 end
 
--- Returns the lease of an entry; nil without one.
+-- Returns an entry's lease, or nil if it is not leased.
 local function lease_of(tasks, entry)
   return pending(tasks, entry, entry, 1)[1]
 end
 
--- Returns up to `limit` leases, those of the oldest entries first.
+-- Returns up to `limit` leases, oldest entry first.
 local function leases_of(tasks, limit)
   return pending(tasks, '-', '+', limit)
 end
 
--- Returns up to `limit` leases that were not renewed for `idle` ms.
+-- Returns up to `limit` leases that have not been renewed for `idle` ms.
 local function expired_leases(tasks, idle, limit)
   -- XPENDING's IDLE filter scans the whole pending list, so it also finds an expired entry behind many live
   -- ones. XAUTOCLAIM with a small COUNT can miss it.
@@ -88,22 +88,24 @@ local function renew_lease(tasks, lease)
   redis.call('XCLAIM', tasks, GROUP, lease[2], 0, lease[1], 'JUSTID')
 end
 
--- Gives an expired lease to another consumer, and adds one delivery.
+-- Transfers an expired lease to another consumer and increments its delivery count.
 local function take_lease(tasks, consumer, lease)
   redis.call('XCLAIM', tasks, GROUP, consumer, lease[3], lease[1])
 end
 
--- Makes a lease look unrenewed for `idle` ms, and takes back its last delivery.
+-- Sets a lease's idle time to `idle` ms and decrements its delivery count.
 local function age_lease(tasks, lease, idle)
   redis.call('XCLAIM', tasks, GROUP, lease[2], 0, lease[1], 'IDLE', idle,
     'RETRYCOUNT', math.max(0, lease[4] - 1), 'JUSTID')
 end
 
--- Makes a missing group, and gives an expired lease to each entry that the group has passed and that has no lease.
--- No worker would get such an entry. XGROUP DELCONSUMER, XGROUP SETID, XACK and NOACK leave them behind.
+-- Recreates the group if it is missing and recovers stranded entries by giving them an expired
+-- lease. An entry is stranded if the group has read past it but it has no lease, so no worker would
+-- ever receive it. This can happen after XGROUP DELCONSUMER, XGROUP SETID, XACK or NOACK.
 local function restore_queue(tasks)
   make_queue(tasks)
-  for _, group in ipairs(redis.pcall('XINFO', 'GROUPS', tasks)) do -- none if an earlier version's ACL denies it
+  -- An older version's ACL may deny XINFO, in which case this loop does nothing.
+  for _, group in ipairs(redis.pcall('XINFO', 'GROUPS', tasks)) do
     local name, last_delivered = group[2], group[8]
     for _, row in ipairs(name == GROUP and redis.call('XRANGE', tasks, '-', last_delivered) or {}) do
       if not lease_of(tasks, row[1]) then
@@ -115,7 +117,7 @@ end
 
 -- Removes entries and their leases.
 local function settle(tasks, entries)
-  -- Any consumer may acknowledge an entry, not only the lease's owner: the first to finish wins.
+  -- Any consumer can acknowledge an entry, not just the lease holder, so the first to finish wins.
   with_all('XACK', tasks, entries, GROUP)
   with_all('XDEL', tasks, entries)
 end

@@ -1,7 +1,7 @@
--- Repair of one replica's own data. Dots with disputed or lost counts leave P, so that they are copied or counted
--- again. These are the only exceptions to the rule that P and N only grow.
+-- Repairs a replica's own data. Dots with disputed or lost counts are removed from P so that they
+-- will be copied or recounted. These are the only exceptions to the rule that P and N never shrink.
 
--- KEYS deltas; ARGV seqs. Returns the content checksum of each delta, '' without a delta.
+-- KEYS deltas; ARGV seqs. Returns each delta's content checksum, or '' if the delta is missing.
 local function checksums(keys, args)
   local result = {}
   for i, seq in ipairs(args) do
@@ -10,9 +10,9 @@ local function checksums(keys, args)
   return result
 end
 
--- KEYS results, stats; ARGV origin, then seqs. Removes disputed dots above the base from P, so that they are
--- counted again. Returns the number of removed dots.
--- A change of `recounted` in the stats tells a reader to start its sum again.
+-- KEYS results, stats; ARGV origin, then seqs.
+-- Removes disputed dots from P so that they will be recounted, unless the base covers them. Returns
+-- the number of dots removed. Readers restart their sums when the `recounted` statistic changes.
 local function forget(keys, args)
   local r, origin, forgotten = results(keys), args[1], 0
   local through = base_of(r, origin)
@@ -34,10 +34,10 @@ local function forget(keys, args)
   return forgotten
 end
 
--- Returns the number of dots in P and N whose counts are lost, as far as the sizes of keys show it.
+-- Estimates from key sizes how many dots in P and N have lost their counts.
 local function lost_counts(r, origin)
   local through, stored = base_of(r, origin), redis.pcall('HLEN', r.deltas)
-  if type(stored) == 'table' then -- an earlier version's ACL denies it
+  if type(stored) == 'table' then -- denied by an older version's ACL
     return 0
   end
   local applied = redis.call('BITCOUNT', r.applied)
@@ -52,9 +52,10 @@ local function lost_counts(r, origin)
   return lost
 end
 
--- KEYS results; ARGV origin. Makes P, N, digest and voids follow from the counts that are stored here. Dots whose
--- counts are lost leave P; retracted dots leave N if a base contains them and their negative is lost.
--- Returns the number of dots that left. It reads all deltas, so callers need a reason.
+-- KEYS results; ARGV origin.
+-- Rebuilds P, N, the digest and voids from the stored counts. A dot is removed from P if its counts
+-- are lost, and from N if the base includes it and its negative is lost. Returns the number of dots
+-- removed. This reads every delta, so call it only when there is evidence of a problem.
 local function recheck(keys, args)
   local r, origin = results(keys), args[1]
   local through, digest = base_of(r, origin)
@@ -95,7 +96,7 @@ local function recheck(keys, args)
       voids = voids + 1 - redis.call('GETBIT', r.applied, seq)
     end
   end
-  if to_hex(sum) == NO_DIGEST then -- as before the first dot
+  if to_hex(sum) == NO_DIGEST then -- match the state of an empty replica
     redis.call('HDEL', r.digest, origin)
   else
     redis.call('HSET', r.digest, origin, to_hex(sum))

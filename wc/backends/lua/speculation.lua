@@ -1,10 +1,11 @@
--- Speculation: an idle worker counts a straggler a second time, and the first commit wins. A straggler is a
--- split whose lease lasts much longer than the median pace of recent splits predicts for its bytes.
+-- Speculative execution lets an idle worker recount a straggler, and the first commit wins. A
+-- straggler is a split that is taking much longer than expected for its size, based on the median
+-- pace of recent splits.
 -- (Zaharia et al., Improving MapReduce Performance in Heterogeneous Environments, OSDI 2008.)
 
--- Minimum number of recent splits for a median pace.
-local PACE_LEAST = 3
--- Minimum size in the calculation of the pace, in bytes: all tiny splits take about the same time.
+-- The minimum number of samples needed to compute a median pace.
+local MIN_PACE_SAMPLES = 3
+-- Smaller splits are treated as this many bytes, because they all take about the same time.
 local PACE_FLOOR = 65536
 
 local function median_pace(pace)
@@ -14,15 +15,15 @@ local function median_pace(pace)
     paces[#paces + 1] = seconds / math.max(bytes, PACE_FLOOR)
   end
   table.sort(paces)
-  return #paces >= PACE_LEAST and paces[math.ceil(#paces / 2)]
+  return #paces >= MIN_PACE_SAMPLES and paces[math.ceil(#paces / 2)]
 end
 
 -- KEYS pace, stats, then tasks, started, copies for each origin
 -- ARGV consumer, factor, minimum age in seconds, minimum seconds between two copies, maximum number of splits,
 -- the origins.
--- Finds stragglers: splits that others have leased for more than `factor` times the time that the median pace
--- predicts for their bytes. The others keep their leases; the first commit wins.
--- Returns [origin, entry, seq, task] for each, all of one origin, oldest first.
+-- Finds splits that other workers have held for more than `factor` times their expected duration.
+-- Those workers keep their leases, and the first commit wins.
+-- Returns [origin, entry, seq, task] for each straggler from a single origin, oldest first.
 local function speculate(keys, args)
   local factor, min_age = tonumber(args[2]), tonumber(args[3])
   local copy_pause, limit = tonumber(args[4]), tonumber(args[5])

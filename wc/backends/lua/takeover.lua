@@ -1,12 +1,12 @@
--- Takeover: a lease expires if it is not renewed in time, and another worker takes over the split. A split with
--- a final error, or with too many deliveries, is given up: it is added to `dead`.
+-- If a lease is not renewed in time, it expires and another worker takes over the split. A split is
+-- moved to `dead` after a permanent error or too many deliveries.
 
--- A file may be missing on one host only, for example after its mount is lost. The split is then free at once
--- for other hosts, because its lease gets an idle time of FREE_MS. The first host tries it again only
--- LEASES_LATER lease times later.
+-- A file can be missing on just one host, for example after a mount is lost. Setting the lease's
+-- idle time to FREE_MS lets other hosts take the split immediately. The original host waits
+-- LEASES_LATER lease periods before trying again.
 local FREE_MS, LEASES_LATER = 3600000, 10
 
--- Returns the field of `errors` with the hosts that could not read a split's files: "h1 h2 ".
+-- Returns the name of the `errors` field that lists the hosts unable to read a split ("h1 h2 ").
 local function absent_field(dot)
   return dot .. '/absent'
 end
@@ -19,8 +19,8 @@ local function contains(hosts, host)
   return string.find(' ' .. hosts, ' ' .. host .. ' ', 1, true) ~= nil
 end
 
--- Frees a split for those `others` that have not tried it. Returns false if there are none, or if none of them
--- has taken the split since this host freed it (a host may have no worker).
+-- Releases a split to the hosts in `others` that have not tried it yet. Returns false if there are
+-- none, or if this host has released it before (the other hosts may have no workers).
 local function leave_to(others, errors, tasks, dot, lease)
   local host = host_of(lease[2])
   local absent = redis.call('HGET', errors, absent_field(dot)) or ''
@@ -38,10 +38,10 @@ local function leave_to(others, errors, tasks, dot, lease)
   return false
 end
 
--- Returns the name of a split for people. A task names one file, or a list of files that share the split.
+-- Returns a human-readable name for a split, which may cover one file or several.
 local function describe(task)
   local parsed, values = pcall(cjson.decode, task)
-  if not parsed then -- a file name has a byte that is not UTF-8: return the name with its escapes
+  if not parsed then -- the file name is not valid UTF-8, so leave it escaped
     return string.match(task, '^%[*"([^"]*)')
   end
   local files = values[1]
@@ -51,18 +51,18 @@ local function describe(task)
   return files[1][1] .. ' and ' .. (#files - 1) .. ' more'
 end
 
--- Returns true if the consumer's host could not read the split's files and must leave the split to other hosts
--- for now. `idle` is the idle time of the split's lease, `lease` the time after which a lease expires (ms).
+-- Returns true if the consumer's host could not read the split and must leave it to other hosts for
+-- now. `idle` is the lease's idle time and `lease` is the lease duration, both in ms.
 local function is_absent(errors, dot, consumer, idle, lease)
   local absent = redis.call('HGET', errors, absent_field(dot))
   return absent and contains(absent, host_of(consumer)) and idle < FREE_MS + LEASES_LATER * lease
 end
 
 -- KEYS dead, errors, stats, then tasks, retracted for each origin, then applied for each, manifest
--- (an earlier version's call has no applied ones and no manifest)
+-- (older versions omit applied and manifest)
 -- ARGV consumer, lease in ms, maximum number of splits, maximum deliveries, the origins.
--- Takes over splits with expired leases, all of one origin. A split that was delivered too often leaves the
--- queue instead: it is given up, unless it is settled here.
+-- Takes over expired leases from a single origin. A split that has reached the delivery limit is
+-- dequeued instead, and marked as dead unless it is already settled here.
 -- Returns [origin, entry, seq, task, deliveries] for each.
 local function takeover(keys, args)
   local dead, errors, stats = keys[1], keys[2], keys[3]
@@ -106,14 +106,13 @@ local function takeover(keys, args)
   return claimed
 end
 
--- KEYS tasks, errors, dead, stats, retracted, applied, manifest (the last two not in an
--- earlier version's call)
--- ARGV origin, seq, entry, error (JSON), final ('1' or '0'), maximum deliveries; if the error may not occur on
--- other hosts, also the consumer and these hosts (an earlier version's call has none).
--- Records why a split failed. Returns 1 if the split is given up: the error is final, or there were too many
--- deliveries. Returns 0 if the split will be tried again, at once by another host that has not tried it, else
--- after its lease has expired. Also returns 0, and records nothing, if the split is settled here, as when a
--- speculative copy fails late.
+-- KEYS tasks, errors, dead, stats, retracted, applied, manifest (older versions omit the last two)
+-- ARGV origin, seq, entry, error (JSON), final ('1' or '0'), maximum deliveries, and optionally the
+-- consumer and the other hosts on which the split might succeed (older versions omit these).
+-- Records why a split failed. Returns 1 if the split is now dead because the error is final or the
+-- delivery limit was reached. Returns 0 if it will be retried, either immediately by another host
+-- or when its lease expires. If the split is already settled here, for example when a speculative
+-- copy fails late, returns 0 without recording anything.
 local function fail(keys, args)
   local tasks, errors, dead, stats = keys[1], keys[2], keys[3], keys[4]
   local dot, entry = args[1] .. '/' .. args[2], args[3]

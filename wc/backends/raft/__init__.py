@@ -1,1 +1,1 @@
-"""The backend of replication = "raft", which uses the RedisRaft module. Runs on hosts."""
+"""The RedisRaft backend, which hosts use when replication = "raft"."""

@@ -1,4 +1,4 @@
-"""Makes a node a voting member of its Raft cluster: it joins the cluster, or forms a new one."""
+"""Make a node a voting member of a Raft cluster, creating the cluster if necessary."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from wc.core.config import Config, ConfigError
 
 
 class Member:
-    """One host's node, a present or future member of the cluster."""
+    """This host's Raft node, which may not have joined the cluster yet."""
 
     def __init__(self, config: Config) -> None:
         names = [server.name for server in config.servers]
@@ -25,7 +25,7 @@ class Member:
         self._others = [name for name in names if name != self.name]
 
     def missing(self) -> str:
-        """Return why the node is not a voting member; "" if it is one."""
+        """Explain why the node is not a voting member, or return an empty string if it is."""
         try:
             return self._state()[1]
         except (redis.RedisError, OSError) as error:
@@ -40,10 +40,11 @@ class Member:
         return state, "" if voting else f"{self.name} has joined and is catching up"
 
     def next_step(self) -> str:
-        """Take the node's next step to a voting member. Return what is missing, "" if nothing.
+        """Take the next step toward becoming a voting member.
 
-        The first node forms a cluster only if every node answers and none has a cluster. Otherwise
-        a node that has lost its disk would form a second one.
+        Return a status message, or an empty string once the node can vote. The first node only
+        creates a cluster if all nodes are reachable and none already belongs to one. Otherwise, a
+        node that had lost its disk could create a second cluster.
         """
         try:
             return self._next_step()
@@ -68,7 +69,7 @@ class Member:
         return f"{self.name} has created the cluster and is about to become its leader"
 
     def _join(self) -> str:
-        """Join the cluster. Remove the node's former membership first, if it has lost its disk."""
+        """Join the cluster, first removing any stale membership left over from a lost disk."""
         nodes = self.cluster.nodes
         nodes.find_leader(0)
         if (former := nodes.member_id(self.name, nodes.leader.info("raft"))) is not None:

@@ -1,9 +1,9 @@
-"""The nodes of a Raft cluster as one process sees them: finds the leader, and sends calls to it.
+"""Find the leader of a Raft cluster and route calls to it.
 
-A follower answers MOVED with the leader's address, CLUSTERDOWN while no leader is elected, and
-LOADING or NOCLUSTER while it starts. A leader that has lost the other nodes does not answer. After
-each of these errors, and after a lost connection, the process looks for the leader and repeats the
-call there. The first call may have taken effect, so only repeatable calls are sent.
+A follower replies with MOVED and the leader's address, with CLUSTERDOWN if there is no leader, or
+with LOADING or NOCLUSTER during startup. A leader that is cut off from the other nodes does not
+reply at all. In each of these cases, or if the connection is lost, the client finds the current
+leader and retries there. The first attempt may have taken effect, so calls must be idempotent.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ from wc.core.config import ReplicaAddress
 
 T = TypeVar("T")
 
-#: Seconds for which a call waits for a leader. An election takes one, and a split vote one more.
+#: How many seconds a call waits for a leader. An election takes 1 s, and a split vote adds another.
 LEADER_SECONDS = 8.0
-#: Time-out of the question whether a node leads, and pause before all nodes are asked again.
+#: The timeout for a leadership probe, and the delay between rounds of probes.
 PROBE_SECONDS, PAUSE_SECONDS = 1.0, 0.05
-#: Attempts of a call in all. Before each repetition, a leader is found.
+#: The maximum number of attempts per call. The leader is looked up before each retry.
 ATTEMPTS = 5
 
-#: Errors after which the call is repeated, at another node or later.
+#: Error codes that trigger a retry, either on another node or after a delay.
 RETRY_ERRORS = ("MOVED", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "NOTLEADER", "TIMEOUT")
 
 Place = tuple[str, int]
 
 
 class NodeClient(redis.Redis):
-    """A client of one node. Each pipeline is a transaction: one entry of the Raft log."""
+    """A client for one node. Each pipeline is a transaction, stored as one Raft log entry."""
 
     def __init__(self, now: Callable[[], float], **options: Any) -> None:
         self._now = now
@@ -49,7 +49,10 @@ class NodeClient(redis.Redis):
 
 
 class Nodes:
-    """The cluster's nodes. ``options`` are those of a redis-py client, without the address."""
+    """Clients for every node in the cluster.
+
+    ``options`` are passed to each redis-py client and must not include the address.
+    """
 
     def __init__(self, nodes: Sequence[ReplicaAddress], options: dict[str, Any]) -> None:
         self._names = {(node.host, node.port): node.name for node in nodes}
@@ -64,7 +67,7 @@ class Nodes:
 
     @property
     def leader(self) -> NodeClient:
-        """The client of the last known leader."""
+        """The client for the last known leader."""
         return self._clients[self._leader]
 
     @property
@@ -72,11 +75,11 @@ class Nodes:
         return f"{self._leader[0]}:{self._leader[1]}"
 
     def client(self, name: str) -> NodeClient:
-        """Return the client of the node ``name``, leader or not."""
+        """Return the client for the named node, whether or not it is the leader."""
         return next(self._clients[node] for node, other in self._names.items() if other == name)
 
     def now(self) -> float:
-        """Return the time by the leader's clock, in seconds, so that leases tolerate clock skew."""
+        """Return the leader's current time in seconds, so clock skew does not affect leases."""
         if self._ahead is None:
             self._ahead = self._clock_ahead(self._leader)
         return time.time() + self._ahead
@@ -87,9 +90,9 @@ class Nodes:
         return float(seconds + microseconds / 1e6 - (before + time.time()) / 2)
 
     def call(self, work: Callable[[], T]) -> T:
-        """Run ``work``, which calls ``leader``. Repeat it after errors for which ``is_elsewhere``.
+        """Run ``work`` against the leader, finding the new leader and retrying if necessary.
 
-        Raises ConnectionError if there is no leader, and all other errors of ``work``.
+        Raises ConnectionError if there is no leader. Errors that cannot be retried are propagated.
         """
         text = ""
         for _ in range(ATTEMPTS):
@@ -103,7 +106,7 @@ class Nodes:
         raise redis.ConnectionError(f"no response after {ATTEMPTS} attempts: {text}")
 
     def find_leader(self, seconds: float = LEADER_SECONDS) -> None:
-        """Ask the nodes until one leads. Raises ConnectionError if none does after ``seconds``."""
+        """Poll the nodes until a leader is found, or raise ConnectionError after ``seconds``."""
         deadline = time.monotonic() + seconds
         while not any(self._leads(address) for address in self._from_leader_on()):
             if time.monotonic() > deadline:
@@ -114,10 +117,10 @@ class Nodes:
         return sorted(self._names, key=lambda address: address != self._leader)
 
     def _leads(self, address: Place) -> bool:
-        """Return True if the node leads, and send further calls to it.
+        """Check whether a node is the leader, and if so, route future calls to it.
 
-        A leader answers a read, for which it needs a majority of the nodes. Raises RedisError for
-        an error that does not mean "no leader here".
+        The check is a read, which only succeeds on a leader that can reach a majority. Raises
+        RedisError for errors unrelated to leadership.
         """
         try:
             self._probes[address].exists(keys.REGISTRY)
@@ -130,9 +133,9 @@ class Nodes:
         return True
 
     def cluster(self, info: dict[str, Any]) -> dict[str, Any]:
-        """Return {"leader", "term", "nodes": {name: state}} from the leader's INFO raft.
+        """Summarize the leader's INFO raft output as {"leader", "term", "nodes": {name: state}}.
 
-        The state of a node that the cluster does not know is "no member".
+        Nodes that have not joined the cluster have the state "no member".
         """
         states = {
             address: row["state"].replace("_", " ") if row["voting"] == "yes" else "catching up"
@@ -148,7 +151,7 @@ class Nodes:
         }
 
     def member_id(self, name: str, info: dict[str, Any]) -> int | None:
-        """Return the node's id from the leader's INFO raft; None if it is no member."""
+        """Look up a node's ID in the leader's INFO raft output, or return None if not listed."""
         ids = {self._names.get(address): row["id"] for address, row in _members(info).items()}
         return ids.get(name)
 
@@ -174,13 +177,13 @@ class Nodes:
 
 
 def _members(info: dict[str, Any]) -> dict[Place, dict[str, Any]]:
-    """Return the other nodes' rows of a node's INFO raft, by address."""
+    """Extract the peer entries from a node's INFO raft output, keyed by address."""
     rows = [row for row in info.values() if isinstance(row, dict) and "addr" in row]
     return {(row["addr"], row["port"]): row for row in rows}
 
 
 def is_elsewhere(error: Exception) -> bool:
-    """Return True if the call may succeed at another node, or later at the same one."""
+    """Return True if the call might succeed on another node or after a delay."""
     if isinstance(error, (redis.ConnectionError, redis.TimeoutError, OSError)):
         # A wrong password is a ConnectionError too.
         return not isinstance(error, redis.AuthenticationError)

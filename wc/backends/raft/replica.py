@@ -1,4 +1,4 @@
-"""The single replica that the nodes of a Raft cluster form."""
+"""Present a Raft cluster as a single replica."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from wc.core.config import ReplicaAddress
 
 T = TypeVar("T")
 
-#: Seconds between two reads of the counter of wake-ups. For each, the leader asks the other nodes.
+#: How often to poll the wake-up counter, in seconds. Each read makes the leader contact its peers.
 POLL_SECONDS = 0.1
 
 
 class RaftPipeline(GuardedPipeline):
-    """A pipeline whose every attempt goes to the current leader."""
+    """A pipeline that sends each attempt to the current leader."""
 
     nodes: Nodes
 
@@ -42,7 +42,7 @@ class RaftPipeline(GuardedPipeline):
 
 
 class RaftRedis(GuardedRedis):
-    """A client whose ``guard`` runs each round trip, and repeats it at a new leader."""
+    """A Redis client that sends commands to the leader and retries if the leader changes."""
 
     pipelines = RaftPipeline
 
@@ -52,7 +52,7 @@ class RaftRedis(GuardedRedis):
 
     @property
     def unguarded(self) -> NodeClient:  # type: ignore[override]
-        """The leader's client, for work that runs in one guard."""
+        """A direct client for the leader, for code that is already running inside the guard."""
         return self.nodes.leader
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
@@ -65,7 +65,7 @@ class RaftRedis(GuardedRedis):
 
 
 class RaftJobRegistry(JobRegistry):
-    """Idle workers poll a counter of wake-ups, as a Raft cluster has no streams."""
+    """A job registry in which idle workers poll a counter, because RedisRaft has no streams."""
 
     def _wake(self, client: Any, job: str) -> None:  # noqa: ARG002
         client.incr(keys.WAKE)
@@ -80,7 +80,7 @@ class RaftJobRegistry(JobRegistry):
 
 
 class RaftWorkQueue(WorkQueue):
-    """Sorted sets and hashes (lua/queue_sorted_sets.lua)."""
+    """A work queue built on sorted sets and hashes (see lua/queue_sorted_sets.lua)."""
 
     def backlog(self, origin: str) -> int:
         return int(self._redis.zcard(self.keys.tasks(origin)))
@@ -92,7 +92,7 @@ class RaftWorkQueue(WorkQueue):
 
 
 class RaftReplica(Replica):
-    """A replica that is unavailable only while no node leads: while half of the nodes are down."""
+    """A replica backed by a Raft cluster, available as long as a majority of nodes are up."""
 
     library = functions.SORTED_SETS
 
@@ -118,9 +118,13 @@ class RaftReplica(Replica):
                 self._breaker.failed(text_of(error))
 
     def server(self) -> dict[str, Any]:
-        """Return the leader's INFO, and under "raft" the cluster's state:
-        {"leader", "term", "nodes": {name: "leads", "connected" or the reason why it is not}}."""
-        self.client.exists(keys.REGISTRY)  # finds the leader: every node answers INFO
+        """Return the leader's INFO output, with the cluster state added under "raft".
+
+        The cluster state is {"leader", "term", "nodes": {name: state}}. Each node's state is
+        "leads", "connected" or a description of the problem.
+        """
+        # Find the leader first, because followers also respond to INFO.
+        self.client.exists(keys.REGISTRY)
         raft: Any = self.client.info("raft")
         return super().server() | {"role": "leader", "raft": self.nodes.cluster(raft)}
 

@@ -1,5 +1,8 @@
-"""Adds the time (lua/clock_argument.lua) and the keys of queue entries (lua/queue_sorted_sets.lua)
-to calls of Redis functions."""
+"""Add the extra arguments that Redis functions need under Raft.
+
+These are the current time (lua/clock_argument.lua) and the keys that hold queue entries
+(lua/queue_sorted_sets.lua).
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,11 @@ CALLS = ("FCALL", "FCALL_RO")
 
 
 def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Any]:
-    """Return the command to send. A function call gets the time as its first argument and, after
-    all other keys, the hash of entries of each queue."""
+    """Rewrite a function call for Raft, leaving other commands unchanged.
+
+    The current time becomes the first argument, and each queue's entry hash is appended to the
+    keys.
+    """
     if command[0] not in CALLS:
         return command
     call, function, count, *rest = command

@@ -1,1 +1,1 @@
-"""The backend for one plain Redis, on which the other backends build. Runs on hosts."""
+"""The backend for a standalone Redis server. The other backends extend it. Runs on hosts."""

@@ -1,7 +1,7 @@
-"""Runs a background save (BGSAVE) of one Redis server, and waits for its end.
+"""Run a background save (BGSAVE) on a Redis server and wait for it to finish.
 
-Redis forks a child, which writes all data to a file and renames it to dump.rdb. Other clients wait
-only during the fork.
+Redis forks a child process, which writes all data to a file and renames it to dump.rdb. Other
+clients are only blocked during the fork.
 """
 
 from __future__ import annotations
@@ -15,8 +15,12 @@ POLL_SECONDS = 0.02
 
 
 class BackgroundSave(NamedTuple):
-    """A finished save: its begin ``at`` (seconds since 1970), its duration, measured by polling,
-    the duration of the fork (both in seconds), and ``saved``: True if there is a file."""
+    """The result of a background save.
+
+    ``at`` is the start time as a Unix timestamp. ``seconds`` is the total duration, measured by
+    polling, and ``fork_seconds`` is the time spent forking. ``saved`` is True if the file was
+    written.
+    """
 
     at: float
     seconds: float
@@ -30,10 +34,11 @@ def unsaved_changes(client: redis.Redis) -> int:
 
 
 def save(client: redis.Redis) -> BackgroundSave:
-    """Save all present data. First wait for the end of a running save, which may lack the latest
-    changes, and of a running rewrite of the append-only file.
+    """Save a snapshot of the current data.
 
-    Raises Unavailable if Redis ends meanwhile, and Rejected if it cannot fork.
+    First wait for any save or append-only file rewrite that is already running, because it may not
+    include the latest changes. Raises Unavailable if Redis exits during the save, or Rejected if it
+    cannot fork.
     """
     while (before := _persistence(client))["rdb_bgsave_in_progress"] or before[
         "aof_rewrite_in_progress"
@@ -43,7 +48,7 @@ def save(client: redis.Redis) -> BackgroundSave:
     client.bgsave(schedule=False)
     while (after := _persistence(client))["rdb_bgsave_in_progress"]:
         time.sleep(POLL_SECONDS)
-    # A Redis that was killed and restarted meanwhile also reports "ok", with another run_id.
+    # Redis also reports "ok" after being killed and restarted, so check the run_id too.
     saved = after["run_id"] == before["run_id"] and after["rdb_last_bgsave_status"] == "ok"
     return BackgroundSave(at, time.time() - at, after["latest_fork_usec"] / 1e6, saved)
 

@@ -1,8 +1,8 @@
-"""A Redis client that runs every round trip in a guard.
+"""A Redis client that wraps every round trip in a guard function.
 
-The guard decides whether a call is sent, and translates its errors (replica.py). Each command and
-each pipeline runs in a guard of its own. Work of several round trips that must not be refused
-halfway runs in a single guard, by ``guarded``.
+The guard decides whether to send a call and translates its errors (see replica.py). Each command or
+pipeline is normally guarded separately. Use ``guarded`` for a sequence of round trips that the
+guard must not block halfway through.
 """
 
 from __future__ import annotations
@@ -19,13 +19,16 @@ from redis.connection import HiredisRespSerializer
 T = TypeVar("T")
 Guard = Callable[[Callable[[], Any]], Any]
 
-#: Bytes of a large argument, and of its pieces. The socket's time-out applies to each piece.
+#: Arguments of LARGE_BYTES or more are sent in chunks. The socket timeout applies per chunk.
 LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
 
 
 class Packer(HiredisRespSerializer):
-    """Packs commands as redis-py does, but looks at their arguments only if hiredis refuses one: a
-    command has up to 500. A large last argument, a delta or a base, is sent without a copy."""
+    """A faster version of redis-py's command serializer.
+
+    Commands can have up to 500 arguments, so they are only inspected if hiredis rejects one. A
+    large final argument, such as a delta or a base, is sent without being copied.
+    """
 
     def pack(self, *args: Any) -> list[Any]:
         with suppress(TypeError):
@@ -34,13 +37,13 @@ class Packer(HiredisRespSerializer):
                 starts = range(0, len(value), PIECE_BYTES)
                 pieces = (memoryview(value)[start : start + PIECE_BYTES] for start in starts)
                 return [b"%b%d\r\n" % (head, len(value)), *pieces, b"\r\n"]
-            if " " not in args[0]:  # else it is two words
+            if " " not in args[0]:  # leave two-word commands to redis-py
                 return [hiredis.pack_command(args)]
         return super().pack(*args)  # type: ignore[no-any-return]
 
 
 class GuardedPipeline(Pipeline):
-    """A pipeline that runs in the guard as one round trip."""
+    """A pipeline that is sent as a single guarded round trip."""
 
     guard: Guard
 
@@ -48,15 +51,14 @@ class GuardedPipeline(Pipeline):
         commands = self.command_stack
 
         def attempt() -> list[Any]:
-            self.command_stack = list(commands)  # an attempt empties it
+            self.command_stack = list(commands)  # each attempt clears the stack
             return Pipeline.execute(self, raise_on_error)
 
         return self.guard(attempt)  # type: ignore[no-any-return]
 
 
 class GuardedRedis(redis.Redis):
-    """A client whose ``guard`` runs each round trip, repeats it if necessary, and translates its
-    errors."""
+    """A client that passes each round trip through ``guard`` for retries and error handling."""
 
     pipelines = GuardedPipeline
 
@@ -67,7 +69,7 @@ class GuardedRedis(redis.Redis):
         self.unguarded = redis.Redis(connection_pool=pool)
 
     def guarded(self, work: Callable[[redis.Redis], T]) -> T:
-        """Run ``work`` in one guard, with a client that has no guard itself."""
+        """Run ``work`` as a single guarded operation, passing it an unguarded client."""
         return self.guard(lambda: work(self.unguarded))  # type: ignore[no-any-return]
 
     def execute_command(self, *args: Any, **options: Any) -> Any:

@@ -1,9 +1,9 @@
-"""Cuts between hosts that have no firewall: a connection stalls as if its packets were dropped.
+"""Simulate partitions without a firewall by stalling connections as if packets were dropped.
 
-A partition puts an empty file ADDRESS:PORT_DIRECTION_ID into the host's folder of cuts. With the
-direction `to`, nothing is sent to that server. With `from`, the server runs calls, but its answers
-are held back. A new connection needs both. A call goes on when the cut ends, or fails at its usual
-time-out.
+A partition creates an empty file named ADDRESS:PORT_DIRECTION_ID in the host's `cuts` directory. If
+the direction is `to`, nothing is sent to that server. If it is `from`, the server executes calls
+but its responses are held back. Either direction blocks new connections. A stalled call resumes
+when the partition heals, or fails after its normal timeout.
 """
 
 from __future__ import annotations
@@ -37,12 +37,15 @@ class StallingConnection(redis.Connection):
         began = time.monotonic()
         try:
             return super().read_response(*arguments, **options)
-        finally:  # an error of the server is an answer too
+        finally:  # error responses must be held back too
             if self._sock and not self._passes("from", began, self.socket_timeout):
                 raise self._timed_out()
 
     def _passes(self, direction: str, began: float, seconds: float | None) -> bool:
-        """Wait while that direction, or any for "", is cut. Return False after the time-out."""
+        """Wait until traffic can flow in ``direction``, or return False on timeout.
+
+        An empty ``direction`` means both directions.
+        """
         prefix = f"{self.host}:{self.port}_{direction}"
         while any(name.startswith(prefix) for name in _names(self._cuts)):
             if seconds is not None and time.monotonic() > began + seconds:
@@ -58,5 +61,5 @@ class StallingConnection(redis.Connection):
 def _names(folder: Path) -> list[str]:
     try:
         return os.listdir(folder)
-    except FileNotFoundError:  # there has been no cut yet
+    except FileNotFoundError:  # no partition has been injected yet
         return []

@@ -1,7 +1,7 @@
-"""Builds the Redis function library from its parts in ``lua/``, and loads it into a Redis.
+"""Assemble the Redis function library from the files in ``lua/`` and load it into a server.
 
-The library's version is the hash of its source. The name of one function contains it
-(``wc_v_HASH``), so that a Redis can report its version cheaply.
+The library's version is a hash of its source. The hash is embedded in a function name
+(``wc_v_HASH``), which makes it cheap to check which version a server has.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 import redis
 
 NAME = "wc"
-#: The parts in ``lua/``; each uses only earlier ones. A clock and a queue come after the first.
+#: The files in ``lua/``, in dependency order. The clock and queue are inserted after the first.
 PARTS = (
     "schema", "merge", "compaction", "repair", "queue", "claim", "latency", "commit", "takeover",
     "speculation", "job",
@@ -24,7 +24,7 @@ PARTS = (
 
 @dataclass(frozen=True)
 class Library:
-    """The library with one implementation of the clock and one of the queue."""
+    """The function library, built with a particular clock and queue implementation."""
 
     clock: str
     queue: str
@@ -38,30 +38,30 @@ class Library:
 
     @cached_property
     def version(self) -> str:
-        """The version of this program's library, 16 hex digits."""
+        """The library's version, as 16 hex digits."""
         return hashlib.sha256(self._text.encode()).hexdigest()[:16]
 
     @property
     def source(self) -> str:
-        """The library's text, with the version function appended."""
+        """The library's Lua source, with the version function appended."""
         return f"{self._text}\nregister_reader('wc_v_{self.version}', function() return 1 end)\n"
 
     def load(self, client: redis.Redis) -> bool:
-        """Load the library if the Redis has another version. Return True if it was loaded."""
+        """Load the library unless the server already has this version. Return True if loaded."""
         if loaded_version(client) == self.version:
             return False
         client.function_load(self.source, replace=True)
         return True
 
 
-#: For an ordinary Redis, which replicates data.
+#: For plain Redis, which replicates the effects of each call.
 STREAMS = Library("clock_server", "queue_streams")
-#: For a Redis that replicates the calls themselves, by Raft.
+#: For RedisRaft, which replicates the calls themselves.
 SORTED_SETS = Library("clock_argument", "queue_sorted_sets")
 
 
 def loaded_version(client: redis.Redis) -> str | None:
-    """Return the version of the library in a Redis; None without one."""
+    """Return the library version on a server, or None if the library is not loaded."""
     for library in client.function_list(library=NAME):
         for function in _field(library, b"functions"):
             name: str = _field(function, b"name").decode()
@@ -71,10 +71,13 @@ def loaded_version(client: redis.Redis) -> str | None:
 
 
 def is_missing(error: Exception) -> bool:
-    """Return True if a call failed because the Redis lost its functions (a crash before a save)."""
+    """Return True if a call failed because the function library is not loaded.
+
+    This happens when Redis crashes before its first save.
+    """
     return "Function not found" in str(error)
 
 
 def _field(flat: Any, name: bytes) -> Any:
-    """Return a field of FUNCTION LIST's reply, in RESP2 a flat list of names and values."""
+    """Look up a field in a FUNCTION LIST reply, a flat list of names and values in RESP2."""
     return flat[flat.index(name) + 1]

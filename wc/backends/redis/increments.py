@@ -1,4 +1,4 @@
-"""Commits without deltas: they add counts to the published sorted set itself (docs/labs.md)."""
+"""Commit by incrementing the published sorted set instead of storing deltas (docs/labs.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""JobRegistry on Redis: a hash of specifications, a set of open jobs, a stream of wake-ups."""
+"""The job registry, which stores job specs, the set of open jobs and a wake-up stream in Redis."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ from wc.jobs.tombstones import Tombstones
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-#: Number of wake-ups in the stream. A worker that misses one polls anyway.
+#: The length of the wake-up stream. Workers also poll, so a missed wake-up is harmless.
 WAKE_LENGTH = 16
 #: Number of jobs whose keys are purged or measured in one round trip.
 BATCH_JOBS = 50
 
 
 class JobRegistry:
-    """The jobs of one replica. A job with work left is open."""
+    """The jobs registered on one replica. A job is open while it has work left."""
 
     def __init__(self, client: redis.Redis) -> None:
         self._redis: Any = client
 
     def open(self, spec: JobSpec) -> None:
-        """Register a job as open, and wake idle workers. A deleted job stays deleted."""
+        """Register a job as open and wake idle workers, unless the job has been deleted."""
         if self._redis.hexists(keys.DELETED, spec.name):
             return
         pipe = self._redis.pipeline(transaction=True)
@@ -42,25 +42,25 @@ class JobRegistry:
         pipe.execute()
 
     def wake(self, job: str) -> None:
-        """Wake idle workers, because the job has splits for them."""
+        """Notify idle workers that the job has splits available."""
         self._wake(self._redis, job)
 
     def _wake(self, client: Any, job: str) -> None:
         client.xadd(keys.WAKE, {"job": job}, maxlen=WAKE_LENGTH)
 
     def register(self, specs: Iterable[JobSpec]) -> None:
-        """Register jobs without opening them. Deleted ones are left out."""
+        """Register jobs without opening them, skipping any that have been deleted."""
         deleted = self.deleted()
         for spec in specs:
             if spec.name not in deleted:
                 self._redis.hset(keys.REGISTRY, spec.name, spec.to_json())
 
     def close(self, job: str) -> None:
-        """Close a job, which has no work left for this replica's host."""
+        """Mark a job as having no work left on this host."""
         self._redis.srem(keys.OPEN, job)
 
     def is_open(self, job: str) -> bool:
-        """Return True if the job is open and its specification is here for workers to read."""
+        """Return True if the job is open and its spec is available to workers."""
         pipe = self._redis.pipeline(transaction=False)
         pipe.sismember(keys.OPEN, job)
         pipe.hexists(keys.REGISTRY, job)
@@ -79,11 +79,11 @@ class JobRegistry:
         return _read({name: text for name, text, gone in rows if text is not None and gone is None})
 
     def jobs(self) -> list[JobSpec]:
-        """Return all jobs but the ``unreadable`` ones, oldest first."""
+        """Return all jobs that this version can read, oldest first."""
         return _read(self._texts())
 
     def unreadable(self) -> dict[str, str]:
-        """Return the error of each job whose specification only a later version can read."""
+        """Return an error message for each job whose spec this version cannot read."""
         return _parse(self._texts())[1]
 
     def _texts(self) -> dict[bytes, bytes]:
@@ -94,21 +94,23 @@ class JobRegistry:
         return {name: specs[name] for name in specs.keys() - set(deleted)}
 
     def deleted(self) -> dict[str, list[str]]:
-        """Return the replica's tombstones (wc/jobs/tombstones.py). Their jobs are missing from all
-        lists of jobs, and can be neither opened nor registered."""
+        """Return the tombstones for deleted jobs (see wc/jobs/tombstones.py).
+
+        Deleted jobs are omitted from all listings and cannot be opened or registered again.
+        """
         raw = self._redis.hgetall(keys.DELETED)
         return {name.decode(): json.loads(origins) for name, origins in raw.items()}
 
     def delete(self, tombstones: Tombstones) -> None:
         """Remove these jobs from the replica, and store their tombstones."""
-        self.purge(tombstones)  # first: a Redis without free memory refuses the next command
+        self.purge(tombstones)  # Purge first, because Redis rejects HSET when it is out of memory.
         for name, origins in tombstones.items():
             self._redis.hset(keys.DELETED, name, json.dumps(sorted(origins)))
 
     def purge(self, tombstones: Tombstones) -> None:
-        """Remove all keys of deleted jobs, also those that late writers made."""
-        # Removing missing keys causes no checkpoint. No transaction, because a Redis without free
-        # memory refuses to queue one.
+        """Remove all keys that belong to deleted jobs, including any recreated by late writes."""
+        # Deleting keys that do not exist does not trigger a checkpoint. Avoid a transaction,
+        # because Redis refuses to queue one when it is out of memory.
         for batch in batches(list(tombstones.items()), BATCH_JOBS):
             pipe = self._redis.pipeline(transaction=False)
             pipe.hdel(keys.REGISTRY, *(name for name, _ in batch))
@@ -118,7 +120,7 @@ class JobRegistry:
             pipe.execute()
 
     def memory(self, jobs: Iterable[JobSpec]) -> list[int]:
-        """Estimate the memory of each job on this replica, in bytes, in one round trip."""
+        """Estimate each job's memory usage in bytes, using a single round trip."""
         names = [JobKeys(spec.name).all(spec.origins) for spec in jobs]
         pipe = self._redis.pipeline(transaction=False)
         for key in chain.from_iterable(names):
@@ -127,34 +129,38 @@ class JobRegistry:
         return [sum(size or 0 for size in islice(sizes, len(keys))) for keys in names]
 
     def wait(self, seconds: float, since: bytes) -> bytes:
-        """Wait for a wake-up after the id ``since``, or for ``seconds``. Return the last id.
+        """Wait up to ``seconds`` for a wake-up newer than ``since``, and return the latest ID.
 
-        The next call takes this id, and so misses no wake-up. The first call may take b"0".
+        Pass that ID to the next call so that no wake-up is missed. Use b"0" for the first call.
         """
         reply = self._redis.xread({keys.WAKE: since}, block=max(1, int(seconds * 1000)))
         return reply[0][1][-1][0] if reply else since
 
     def repair_stats(self, host: str) -> dict[str, Any] | None:
-        """Return the statistics of a host's background repair (wc/replication/repair_stats.py);
-        None if it never ran."""
+        """Return a host's background repair statistics, or None if repair has never run.
+
+        See wc/replication/repair_stats.py for the format.
+        """
         text = self._redis.hget(keys.REPAIR, host)
         return None if text is None else json.loads(text)
 
     def store_repair_stats(self, host: str, text: str) -> None:
-        """Store these statistics, as JSON, unless the same text is stored."""
+        """Store a host's JSON repair statistics if they have changed."""
         if self._redis.hget(keys.REPAIR, host) != text.encode():
             self._redis.hset(keys.REPAIR, host, text)
 
 
 def batches(values: Sequence[T], size: int) -> Iterator[Sequence[T]]:
-    """Yield the values in groups of ``size``, the last one possibly smaller."""
+    """Yield the values in batches of up to ``size``."""
     for start in range(0, len(values), size):
         yield values[start : start + size]
 
 
 def _read(texts: Mapping[bytes, bytes]) -> list[JobSpec]:
-    """Return the specifications that this version can read, oldest first. Log each of the others
-    once a process."""
+    """Parse job specs and return them oldest first.
+
+    Unreadable specs are skipped, and each one is logged once per process.
+    """
     specs, unreadable = _parse(texts)
     for reason in unreadable.values():
         _log_once(reason)
@@ -162,7 +168,7 @@ def _read(texts: Mapping[bytes, bytes]) -> list[JobSpec]:
 
 
 def _parse(texts: Mapping[bytes, bytes]) -> tuple[list[JobSpec], dict[str, str]]:
-    """Return the readable specifications, and the errors of the others by job."""
+    """Parse job specs, returning the valid specs and a dict of errors keyed by job name."""
     specs, unreadable = [], {}
     for raw, text in texts.items():
         name = raw.decode(errors="backslashreplace")

@@ -1,7 +1,7 @@
-"""Names of the Redis keys. The top of lua/schema.lua describes their content.
+"""Redis key names. See the top of lua/schema.lua for what each key contains.
 
-Every key of a job carries the hash tag ``{job}``, so that all keys of a job are in one slot. The
-registry of jobs has its own keys, which begin with ``wc:``.
+All of a job's keys carry the hash tag ``{job}``, which puts them in the same slot. The job
+registry's keys start with ``wc:``.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ REGISTRY = "wc:jobs"
 OPEN = "wc:open"
 #: hash: name of a deleted job -> its origins (JSON)
 DELETED = "wc:deleted"
-#: stream: an entry whenever a job opens; idle workers block on it
+#: stream: receives an entry whenever a job opens, which wakes idle workers
 WAKE = "wc:wake"
-#: hash: HOST -> statistics of that host's background repair, on its own replica (JSON)
+#: hash: HOST -> background repair statistics (JSON), stored only on that host's replica
 REPAIR = "wc:repair"
-#: hash: written with each commit that a write quorum must have; its content means nothing
+#: hash: a dummy value written with every commit that needs a write quorum
 FENCE = "wc:fence"
 
 GROUP = "workers"
 
 
 def entries_of(tasks: str) -> str:
-    """Return the key of the hash with a queue's entries, for a queue that is not a stream."""
+    """Return the key of the hash that holds the entries for a sorted-set queue."""
     return tasks.replace(":tasks:", ":entries:", 1)
 
 
 class JobKeys:
-    """One job's keys: attributes for keys of the whole job, methods for keys of one origin."""
+    """The Redis keys for one job. Job-wide keys are attributes and per-origin keys are methods."""
 
     def __init__(self, job: str) -> None:
         self._tag = "{" + job + "}"
@@ -116,10 +116,10 @@ class JobKeys:
             names += [self.injected(origin)]
         return names
 
-    # Temporary.
+    # Temporary keys.
 
     def publishing(self, publisher: str) -> str:
-        """Return the key of the sorted set that one publisher fills before the rename."""
+        """Return the key of the temporary sorted set that a publisher fills and then renames."""
         return self._key("publishing", publisher)
 
     def staged(self, origin: str) -> str:

@@ -1,7 +1,7 @@
-"""Publishes counts: writes the sorted set that people read with ZREVRANGE, and its extent.
+"""Publish counts as a sorted set that users can read with ZREVRANGE.
 
-The set is filled under a temporary name and then renamed, so that readers see either the old set or
-the whole new one. It is written in slices, so that other clients do not wait long for Redis.
+The set is built under a temporary name and then renamed, so readers never see a partial result. It
+is written in small batches to avoid blocking other clients.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from wc.backends.redis.client import GuardedRedis
 from wc.backends.redis.keys import JobKeys
 from wc.counts.kernel import Tally
 
-#: Members per ZADD: less than 1 ms of Redis' time, and less than 5 ms after Redis has doubled a
-#: large hash table, when new members touch fresh memory.
+#: Members per ZADD. This takes Redis under 1 ms, or under 5 ms just after a large hash table has
+#: doubled and new members touch fresh memory.
 SLICE = 250
 #: Members per round trip.
 TRIP = 40 * SLICE
-#: Words are sorted in parts of this size. With 2.8 million words, Redis needs 2.7 us a word in
-#: sorted parts, 2 fully sorted (each word goes to the beginning of the set), and 7 unsorted. A
-#: sorted list of all words would take as much memory as the set.
+#: Words are sorted in chunks of this size, because a fully sorted list would use as much memory as
+#: the set. With 2.8 million words, Redis takes 2.7 us per word in sorted chunks, compared with 7 us
+#: unsorted and 2 us fully sorted (where each word is inserted at the front).
 PART = 250_000
 #: Members per read.
 READ_ROWS = 10_000
@@ -38,7 +38,7 @@ def publish(
     limit: int = 0,
     distinct: int | None = None,
 ) -> Extent:
-    """See ResultStore.publish. All round trips run in one guard: none is refused halfway."""
+    """Implement ResultStore.publish as one guarded operation, so it is never blocked midway."""
     words = min(limit, len(tally)) if limit else len(tally)
     extent = Extent(words, len(tally) if distinct is None else distinct, limit)
     client.guarded(lambda bare: _publish(bare, keys, publisher, tally, state, extent))
@@ -73,7 +73,7 @@ def note(client: redis.Redis, keys: JobKeys, state: str) -> Extent:
 
 def _note(pipe: Any, keys: JobKeys, state: str, extent: Extent) -> None:
     pipe.set(keys.published, state)
-    pipe.unlink(keys.extent)  # it might have a wrong type
+    pipe.unlink(keys.extent)  # in case it has the wrong type
     pipe.hset(keys.extent, mapping={"state": state, **extent._asdict()})
 
 
@@ -87,13 +87,13 @@ def counts(
     if words:
         pipe.zmscore(keys.counts, words)
     published, (state, *numbers), *scores = pipe.execute()
-    # An earlier version replaces the set and leaves the extent as it was.
+    # Older versions replace the set without updating the extent.
     extent = Extent(*map(int, numbers)) if state is not None and state == published else None
     return extent, [None if score is None else int(score) for row in scores for score in row]
 
 
 def read(client: redis.Redis, keys: JobKeys) -> Iterator[tuple[str, int | float]]:
-    """Yield all of the sorted set. Its scores are doubles: exact for whole numbers up to 2^53."""
+    """Yield every published word and its count. Scores are doubles, which are exact up to 2^53."""
     reader: Any = client
     start = 0
     while rows := reader.zrange(keys.counts, start, start + READ_ROWS - 1, withscores=True):

@@ -1,13 +1,15 @@
-"""One replica as one process sees it: a Redis client behind a circuit breaker.
+"""A connection to one replica, protected by a circuit breaker.
 
-redis-py would retry silently with back-off, and wait for ever after a dropped packet. So retries
-are off, and every socket has a time-out. After a failure the breaker blocks all calls, until a
-probe in the background succeeds.
+By default, redis-py retries silently with backoff and can wait forever after a dropped packet, so
+retries are disabled and every socket has a timeout. After a failure, the breaker blocks all calls
+until a background probe succeeds.
 
-A Redis that answers with an error may refuse all writes (no memory, a full disk, demoted to a
-replica). The same probe finds out: if it fails, the breaker opens; if it succeeds, the error
-concerns only that call. A Redis that was killed before its first save has lost its functions: a
-driver, which may load them, does so and repeats the call.
+An error response may mean that the server is rejecting all writes, for example because it is out of
+memory, its disk is full or it has been demoted. The same probe checks for this, and the breaker
+only opens if the probe fails too.
+
+A server that is killed before its first save loses the function library. Drivers have permission to
+load it, so they reload it and retry the call.
 """
 
 from __future__ import annotations
@@ -40,35 +42,36 @@ from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 
 T = TypeVar("T")
-#: Makes a connection pool with this time-out for answers, in seconds.
+#: A connection pool factory that takes the response timeout in seconds.
 Pools = Callable[[float], redis.ConnectionPool]
 
 CONNECT_SECONDS = 1.0
 ANSWER_SECONDS = 4.0
-#: Seconds after which the kernel probes an idle connection, so that no router forgets it.
+#: Idle seconds before TCP keepalives start, so that routers do not drop the connection.
 IDLE_SECONDS = 30
-#: Time-out for answers to the periodic ``check``.
+#: The response timeout for the periodic ``check``.
 WATCH_ANSWER_SECONDS = 2.0
-#: Seconds between two tests whether the replica takes writes again.
+#: How often to check whether the replica is accepting writes again, in seconds.
 POLL_SECONDS = 0.1
-#: Seconds for which ``failure_reason`` reports a refused call. Important calls are repeated sooner.
+#: How many seconds ``failure_reason`` remembers a rejected call. Important calls retry sooner.
 REFUSAL_SECONDS = 3.0
 
-#: Errors without an answer. Any other RedisError of redis-py is an answer.
+#: Exceptions that mean the server did not respond. Any other RedisError is a response.
 _NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
-#: The end of a function's error, which says where it occurred; the error of a missing permission.
+#: Matches the source location that Redis appends to errors raised in a function.
 _IN_FUNCTION = re.compile(r"\.? script: (\w+), on @user_function:\d+\.$")
 USERS_CHANGED = "The Redis users have been modified. Run `fab provision` to restore them."
 _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|invalid username")
 
 
 def options(user: str, password: str, seconds: float) -> dict[str, Any]:
-    """Return a connection's options: no retries, and a time-out of ``seconds`` for answers."""
+    """Return connection options that disable retries and time out after ``seconds``."""
     return {
         "username": user,
         "password": password,
         "protocol": 2,
-        "driver_info": None,  # finding and sending redis-py's version is most of a connect's time
+        # Looking up and sending redis-py's version would dominate connection time.
+        "driver_info": None,
         "socket_connect_timeout": CONNECT_SECONDS,
         "socket_timeout": seconds,
         "socket_keepalive": True,
@@ -77,11 +80,14 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
 
 
 def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None = None) -> Replica:
-    """Return the replica that consists of the server at this address. It obeys ``cuts``."""
+    """Return a replica backed by the single server at ``address``.
+
+    If ``cuts`` is given, connections honor the simulated partitions in that directory.
+    """
 
     def pool(seconds: float) -> redis.ConnectionPool:
         connection_options = options(user, password, seconds)
-        # The kernel would go on sending a call that has timed out, and deliver it minutes later.
+        # Stop the kernel from retransmitting a timed-out call and delivering it minutes later.
         connection_options["socket_keepalive_options"] = {
             socket.TCP_USER_TIMEOUT: round(1000 * seconds),
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
@@ -96,14 +102,14 @@ def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None 
 
 
 class Replica:
-    """One replica. All calls to it may raise Unavailable or Rejected.
+    """A client for one replica. Any call may raise Unavailable or Rejected.
 
-    After a call without an answer, no other call is sent until a probe has succeeded.
+    If a call gets no response, further calls are blocked until a probe succeeds.
     """
 
     #: The function library that drivers load.
     library = functions.STREAMS
-    #: Maximum seconds between two probes.
+    #: The maximum delay between probes, in seconds.
     longest_pause = breaker.LONGEST_PAUSE
 
     def __init__(self, name: str, user: str, pools: Pools) -> None:
@@ -111,9 +117,9 @@ class Replica:
         self._may_load = user == "driver"
         self._breaker = Breaker(self.write_error, name, self.longest_pause)
         self._refusal, self._refused_at = "", 0.0
-        self._round_trips = (0.0, 0.0)  # of the last two checks or probes, seconds
+        self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
         self.errors = ErrorCounts()
-        #: For backends and administration only; others use ``job``, ``queue`` and ``registry``.
+        #: For backends and admin tools. Other code should use ``job``, ``queue`` or ``registry``.
         self.client = GuardedRedis(self._guard, pools(ANSWER_SECONDS))
         self._watched = redis.Redis.from_pool(pools(WATCH_ANSWER_SECONDS))
 
@@ -122,7 +128,7 @@ class Replica:
         return ResultStore(self.client, name)
 
     def statuses(self, jobs: Iterable[JobSpec]) -> dict[str, JobStatus]:
-        """Return the ``status`` of each job by its name, in one round trip."""
+        """Fetch the status of several jobs in one round trip, keyed by job name."""
         pipe: Any = self.client.pipeline(transaction=False)
         names = []
         for spec in jobs:
@@ -145,26 +151,29 @@ class Replica:
         return dict(info)
 
     def version(self) -> tuple[Any, ...]:
-        """Return a change marker: equal values mean no write in between.
+        """Return a token that changes whenever the replica is written to.
 
-        It also changes once a minute, because a Redis that saves twice within a second could
-        otherwise have the same marker after a write.
+        The token also changes once a minute, because a write could otherwise go unnoticed if Redis
+        saves twice within a second.
         """
         info = self.server()
         fields = ("run_id", "rdb_saves", "rdb_last_save_time", "rdb_changes_since_last_save")
         return *(info.get(field) for field in fields), int(time.monotonic() // 60)
 
     def servers(self) -> list[dict[str, Any]]:
-        """Return the replica's servers, [] if it has only one. Never raises.
+        """Describe the servers behind this replica, or return [] if there is only one.
 
-        Each is {"host", "role": primary, replica, away, or unknown while no primary answers, "lag":
-        bytes by which a replica is behind, or None, "sentinel": True if the host's Sentinel
-        answers}.
+        This never raises. Each server is a dict with these keys:
+
+        - "host": the host name.
+        - "role": primary, replica or away, or unknown if the primary is unreachable.
+        - "lag": the replication lag in bytes, or None.
+        - "sentinel": True if the host's Sentinel is responding.
         """
         return []
 
     def await_writes(self, seconds: float) -> None:
-        """Wait until the replica takes writes, for at most ``seconds``."""
+        """Wait up to ``seconds`` for the replica to accept writes."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self.write_error():
             time.sleep(POLL_SECONDS)
@@ -174,24 +183,27 @@ class Replica:
         return self._breaker.closed
 
     def unavailable_seconds(self) -> float:
-        """Return the seconds since the breaker opened; 0 while the replica is available."""
+        """Return how many seconds the replica has been unavailable, or 0 if it is available."""
         return self._breaker.open_for()
 
     def failure_reason(self) -> str:
-        """Return why the replica is unavailable or has just refused a call; "" if all is well."""
+        """Return the replica's current or most recent error, or an empty string if healthy."""
         recent = time.monotonic() - self._refused_at < REFUSAL_SECONDS
         return self._breaker.reason or (self._refusal if recent else "")
 
     def mark_slow(self) -> None:
-        """Open the breaker, because the replica is slow to answer."""
+        """Open the breaker because the replica is responding too slowly."""
         self._breaker.failed("responding too slowly")
 
     def round_trip_seconds(self) -> float:
-        """Return the time of a small call; 0 at first. A single late answer does not count."""
+        """Return the recent round-trip time, or 0 if it has not been measured yet.
+
+        This is the lower of the last two samples, so a single slow response is ignored.
+        """
         return min(self._round_trips)
 
     def check(self) -> None:
-        """Ping an available replica, so that a failure is found before work meets it."""
+        """Ping the replica to detect a failure before a real call runs into it."""
         if not self._breaker.closed:
             return
         try:
@@ -200,7 +212,7 @@ class Replica:
             self.errors.add(error, text_of(error))
             self._breaker.failed(text_of(error))
         except redis.RedisError:
-            return  # it answers; the next write finds out if it takes writes
+            return  # It responded. The next write will show whether it accepts writes.
 
     def close(self) -> None:
         self._breaker.end()
@@ -208,7 +220,10 @@ class Replica:
         self._watched.close()
 
     def write_error(self) -> str:
-        """Try a write that changes nothing, past the breaker. Return the error; "" if it works."""
+        """Probe the replica with a no-op write, bypassing the breaker.
+
+        Return the error message, or an empty string on success.
+        """
         keys = JobKeys("probe")
         names = [keys.tasks(""), keys.started(""), keys.copies("")]
         try:
@@ -251,7 +266,7 @@ class Replica:
 
 
 def text_of(error: Exception) -> str:
-    """Return an error's message for people: the server's with its error code, or the client's."""
+    """Return a human-readable error message, including the server's error code if there is one."""
     text = str(error).rpartition(" of pipeline caused error: ")[2] or type(error).__name__
     text = _IN_FUNCTION.sub(r" (in \1)", text)
     if _NOT_ALLOWED.search(text):

@@ -1,4 +1,4 @@
-"""ResultStore on Redis: typed calls of the functions in lua/."""
+"""Read and write job results in Redis, using typed wrappers around the functions in lua/."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from wc.crdt import status
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
 
-#: HSETNX stores deltas of LARGE_BYTES or more, because Lua would copy them as arguments. The
-#: function then gets only their first HEAD_BYTES, with version and checksum (docs/formats.md).
+#: Deltas of LARGE_BYTES or more are stored with HSETNX to avoid copying them into Lua. The function
+#: only receives the first HEAD_BYTES, which hold the version and checksum (docs/formats.md).
 LARGE_BYTES, HEAD_BYTES = 1 << 16, 20
-#: Folded deltas that one call removes.
+#: The number of compacted deltas to delete per call.
 TRIM_DOTS = 200
-#: Deltas whose checksums one call reads. Redis copies each delta whole for that.
+#: The number of checksums to read per call. Redis copies the whole delta to read each one.
 CHECKSUMS = 100
-#: Deltas whose memory Redis measures to estimate the memory of all.
+#: The number of deltas that Redis samples to estimate memory usage.
 SAMPLES = 50
 
 
@@ -38,14 +38,14 @@ class ResultStore:
         self.keys = JobKeys(job)
 
     def commit(self, origin: str, commits: Iterable[Commit], *, settle: bool) -> list[bool]:
-        """Apply dots. Return one bool a dot: True if it was new here, False for a duplicate.
+        """Commit counted splits, returning True for each new split and False for each duplicate.
 
-        ``settle``, for the replica whose queue they came from, also ends their leases in the same
+        Set ``settle`` on the replica that holds their queue to release their leases in the same
         step.
         """
         *contents, call = self._commit_commands(origin, commits, settle)
         if contents:
-            # Large deltas first, then the function that applies them, in one transaction.
+            # Store the large deltas and apply them in a single transaction.
             pipe = self._redis.pipeline(transaction=True)
             for command in (*contents, call):
                 pipe.execute_command(*command)
@@ -57,7 +57,7 @@ class ResultStore:
     def _commit_commands(
         self, origin: str, commits: Iterable[Commit], settle: bool
     ) -> list[tuple[Any, ...]]:
-        """Return one command for each large delta, then the call of the function."""
+        """Build an HSETNX command for each large delta, followed by the wc_commit call."""
         keys = self.keys
         args: list[Any] = [origin]
         commands: list[tuple[Any, ...]] = []
@@ -74,24 +74,29 @@ class ResultStore:
     def commit_increments(
         self, origin: str, commits: Iterable[Commit], *, settle: bool
     ) -> list[bool]:
-        """Apply dots like ``commit``, but add the counts of each new dot to the sorted set in the
-        same step, and store an empty delta for the dot. One call a dot."""
+        """Like ``commit``, but add each new split's counts directly to the sorted set.
+
+        This makes one atomic call per split and stores an empty delta in place of the counts.
+        """
         return increments.commit(self._redis, self.keys, origin, commits, settle=settle)
 
     def increment(self, counts: Iterable[tuple[str, int]]) -> None:
-        """Add to the counts of the sorted set, in one round trip. This is the only call that is
-        neither atomic nor repeatable: a repetition adds the counts again."""
+        """Increment counts in the sorted set, using one round trip.
+
+        Unlike every other call, this is neither atomic nor idempotent. Retrying it adds the counts
+        again.
+        """
         increments.add(self._redis, self.keys, counts)
 
     def apply(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> list[bool]:
-        """Apply dots (seq, delta) of another replica. Return one bool a dot, like ``commit``."""
+        """Apply (seq, delta) pairs from another replica, returning whether each one was new."""
         return [bool(new) for new in self._call("wc_apply", origin, deltas)]
 
     def retract(self, origin: str, marks: Iterable[tuple[int, bytes]]) -> list[int]:
-        """Retract dots: (seq, delta), or (seq, b"") for a dot that is not inside the base.
+        """Retract dots, given as (seq, delta) pairs.
 
-        Return one number a dot: 1 for a new retraction, 0 if it was retracted before, -1 if it is
-        refused, because the dot is inside the base and the call has no delta for it.
+        The delta may be empty unless the base covers the dot. For each dot, return 1 if it was
+        retracted, 0 if it had already been retracted, or -1 if a required delta was missing.
         """
         return self._call("wc_retract", origin, marks)
 
@@ -104,12 +109,12 @@ class ResultStore:
         digest: str,
         contained: Iterable[tuple[int, bytes]] = (),
     ) -> bool:
-        """Make ``base`` the origin's base. Return False if the present base covers as many dots.
+        """Install a new base for an origin. Return False if the current one is up to date.
 
-        ``base`` is the sum of dots 1..through without the ``excluded`` ones (a bitmap), and
-        ``digest`` the digest of dots 1..through. ``contained`` has the (seq, delta) of dots that
-        are retracted here and that ``base`` still contains. Raises Rejected with BEHIND if the
-        delta of such a dot is neither in ``contained`` nor on this replica.
+        ``base`` is the sum of dots 1..``through``, minus the dots in the ``excluded`` bitmap.
+        ``digest`` covers the whole range. ``contained`` provides (seq, delta) pairs for dots that
+        this replica has retracted but the new base still includes. Raises Rejected with the code
+        BEHIND if one of these deltas is neither provided nor stored on the replica.
         """
         staged = self.keys.staged(origin)
         names = [*self.keys.results(origin), staged]
@@ -117,8 +122,8 @@ class ResultStore:
         for seq, delta in contained:
             args += (seq, delta)
         try:
-            # The base is stored first, because Lua copies large arguments. One transaction, so that
-            # no other client's base comes between.
+            # Stage the base in a key to avoid copying it into Lua. The transaction prevents another
+            # client from overwriting it before it is installed.
             pipe = self._redis.pipeline(transaction=True)
             pipe.set(staged, base)
             pipe.fcall("wc_rebase", len(names), *names, *args)
@@ -129,13 +134,16 @@ class ResultStore:
             raise
 
     def digest(self, origin: str) -> tuple[DotSets, str]:
-        """Return ``dot_sets`` and the digest of these dots. Both are read in one transaction."""
+        """Read an origin's dot sets and their digest in a single transaction."""
         dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
         return dots, digest.decode() if digest else NO_DIGEST
 
     def archived(self, origin: str) -> tuple[int, str]:
-        """Return the n up to which this replica's host needs the origin's deltas no more, and the
-        digest of dots 1..n: as ``note_archived`` said, or the base's if that goes further."""
+        """Return the last dot that this host has archived, and the digest up to that dot.
+
+        The host no longer needs the deltas up to this point. The result comes from
+        ``note_archived`` or from the base, whichever covers more dots.
+        """
         notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
         return max(map(_through, notes))
 
@@ -144,11 +152,11 @@ class ResultStore:
         self._redis.hset(self.keys.archived, origin, f"{through} {digest}")
 
     def forget_archived(self, origin: str) -> None:
-        """Have the replica's host archive the origin's deltas above the base again."""
+        """Reset the archive position so that all uncompacted deltas are archived again."""
         self._redis.hdel(self.keys.archived, origin)
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
-        """Return the checksum of each dot's delta; b"" if the replica has no separate delta."""
+        """Return the checksum of each dot's delta, or b"" if it is missing or compacted."""
         key, checksums = self.keys.deltas(origin), []
         for start in range(0, len(seqs), CHECKSUMS):
             batch = seqs[start : start + CHECKSUMS]
@@ -156,21 +164,28 @@ class ResultStore:
         return checksums
 
     def unapply(self, origin: str, seqs: Sequence[int]) -> int:
-        """Unapply disputed dots, so that they are counted again. Return their number. Dots inside
-        the base stay."""
+        """Remove disputed dots so that they are recounted, and return how many were removed.
+
+        Dots that have been compacted into the base cannot be removed.
+        """
         names = [*self.keys.results(origin), self.keys.stats]
         return int(self._redis.fcall("wc_forget", len(names), *names, origin, *seqs))
 
     def recheck(self, origin: str) -> int:
-        """Unapply dots whose counts the replica has lost, and compute the digest anew. Return the
-        number of these dots."""
+        """Remove dots whose counts have been lost and recompute the digest.
+
+        Return the number of dots removed.
+        """
         names = self.keys.results(origin)
         return int(self._redis.fcall("wc_recheck", len(names), *names, origin))
 
     def discard(
         self, origin: str, deltas: Sequence[int], negatives: Sequence[int], *, base: bool
     ) -> None:
-        """Remove damaged counts: of these dots, and the ``base``. Call ``recheck`` afterwards."""
+        """Delete the given deltas and negatives, and optionally the base.
+
+        Use this to remove corrupt data, and call ``recheck`` afterwards.
+        """
         pipe = self._redis.pipeline(transaction=True)
         if deltas:
             pipe.hdel(self.keys.deltas(origin), *deltas)
@@ -181,11 +196,11 @@ class ResultStore:
         pipe.execute()
 
     def delta_seqs(self, origin: str) -> list[int]:
-        """Return the dots with a separate delta here, ascending. The base may cover some."""
+        """List the seqs of all stored deltas in order, including any that the base covers."""
         return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
 
     def trim(self, origin: str, seqs: Sequence[int]) -> None:
-        """Remove the deltas of those of these dots that the base covers."""
+        """Delete the given deltas if they have been compacted into the base."""
         names = self.keys.results(origin)
         for start in range(0, len(seqs), TRIM_DOTS):
             batch = seqs[start : start + TRIM_DOTS]
@@ -199,8 +214,11 @@ class ResultStore:
         return [int(result) for result in self._redis.fcall(function, len(names), *names, *args)]
 
     def seal(self, origin: str, revision: int, total: int, retracted: int) -> None:
-        """Declare a revision of the origin's manifest complete: ``total`` splits, ``retracted`` of
-        them retracted. Raises Rejected if that revision is sealed with another total."""
+        """Mark a revision of the origin's manifest as complete.
+
+        ``total`` is the number of splits, including the ``retracted`` ones. Raises Rejected if the
+        revision was already sealed with a different total.
+        """
         args = [origin, revision, total, retracted]
         self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
 
@@ -209,8 +227,10 @@ class ResultStore:
         self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
 
     def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
-        """Mark splits as dead that were given up elsewhere, {seq: error}, unless they are settled
-        here."""
+        """Record splits that failed on another replica, unless they are already settled here.
+
+        ``dead`` maps sequence numbers to errors.
+        """
         keys = self.keys
         args: list[Any] = [origin]
         for seq, error in dead.items():
@@ -219,8 +239,10 @@ class ResultStore:
         self._redis.fcall("wc_bury", len(names), *names, *args)
 
     def retry_dead(self, origin: str, attempt: int) -> int:
-        """Remove the origin's dead splits of earlier attempts, with their errors. Return their
-        number. Later reports of these deaths are ignored. JobStatus has the latest attempt."""
+        """Clear an origin's failed splits from earlier attempts, and return how many there were.
+
+        Late reports of those failures are ignored. See JobStatus for the current attempt number.
+        """
         names = [self.keys.manifest, self.keys.dead, self.keys.errors]
         return int(self._redis.fcall("wc_revive", len(names), *names, origin, attempt))
 
@@ -238,15 +260,15 @@ class ResultStore:
         return set(map(int, self._redis.hkeys(self.keys.windows)))
 
     def packed_windows(self, numbers: Sequence[int]) -> list[bytes | None]:
-        """Return these windows as they are stored, None for a missing one."""
+        """Return the raw JSON for each window, or None if it is missing."""
         return self._hmget(self.keys.windows, numbers)
 
     def note_stopped(self) -> None:
-        """Mark that the driver of this replica's host sends no more splits of the stream."""
+        """Record that this host's driver has stopped sending splits for the stream."""
         self._redis.hset(self.keys.stats, "stopped", 1)
 
     def note_waste(self, seconds: float) -> None:
-        """Add to the time spent on duplicates: splits that another worker had committed first."""
+        """Record time wasted on splits that another worker committed first."""
         self._redis.hincrby(self.keys.stats, "wasted_ms", round(seconds * 1000))
 
     def status(self, origins: Sequence[str]) -> JobStatus:
@@ -254,7 +276,7 @@ class ResultStore:
         return status.parse(self._redis.fcall_ro(*self.status_call(origins)))
 
     def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
-        """Return the arguments of the call that reads ``status``."""
+        """Build the FCALL arguments for wc_status."""
         keys = self.keys
         names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
         names += [keys.voids, keys.bases]
@@ -267,19 +289,20 @@ class ResultStore:
         return "wc_status", len(names), *names, *origins
 
     def dot_sets(self, origin: str) -> DotSets:
-        """Return the origin's dots on this replica: applied, retracted, and inside the base."""
+        """Return which of the origin's dots are applied, retracted and compacted here."""
         return self._read_dots(origin)[0]
 
     def base(self, origin: str) -> tuple[DotSets, bytes | None]:
-        """Return ``dot_sets`` and the base, packed as a delta. Both are read in one transaction, so
-        that the dot sets tell exactly which dots the base contains."""
+        """Return an origin's dot sets and its packed base.
+
+        They are read in one transaction, so the dot sets describe exactly what the base contains.
+        """
         dots, base = self._read_dots(origin, ("GET", self.keys.base(origin)))
         return dots, base[0]
 
     def base_part(self, origin: str, start: int, end: int) -> bytes:
-        """Return the base's bytes from ``start`` up to but not including ``end``, or up to its end
-        if that comes first."""
-        # GETRANGE includes the last index, and takes -1 for the end of the value.
+        """Read the slice ``[start:end]`` of an origin's base."""
+        # GETRANGE's end index is inclusive, and -1 means the end of the value.
         return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
 
     def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
@@ -295,8 +318,8 @@ class ResultStore:
         return dots, values
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
-        """Return (applied here, retracted here) for each dot."""
-        # Splits that are claimed together are neighbours: read only a piece of each bitmap.
+        """Return an (is applied, is retracted) pair for each dot."""
+        # Splits claimed together are adjacent, so only a small part of each bitmap is needed.
         first, last = min(seqs) // 8, max(seqs) // 8
         pipe = self._redis.pipeline(transaction=False)
         for key in (self.keys.applied(origin), self.keys.retracted(origin)):
@@ -307,20 +330,20 @@ class ResultStore:
         return list(zip(applied, retracted, strict=True))
 
     def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each dot's delta; None if it is not here, or only inside the base."""
+        """Return each dot's delta, or None if it is missing or has been compacted."""
         return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
 
     def stored_deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return what ``deltas`` does, but leave compressed deltas as they are."""
+        """Like ``deltas``, but without decompressing them."""
         return self._hmget(self.keys.deltas(origin), seqs)
 
     def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each retracted dot's delta if the base contains the dot, else None."""
+        """Return each retracted dot's delta, or None if the base does not include the dot."""
         found = self._hmget(self.keys.negatives(origin), seqs)
         return [stored and compressed.expand(stored) for stored in found]
 
     def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each dot's delta from ``negatives``, else from ``deltas``."""
+        """Return each dot's delta from ``negatives``, falling back to ``deltas``."""
         pairs = zip(self.negatives(origin, seqs), self.deltas(origin, seqs), strict=True)
         return [inside if inside is not None else outside for inside, outside in pairs]
 
@@ -332,93 +355,102 @@ class ResultStore:
         return int(self._redis.strlen(self.keys.base(origin)))
 
     def delta_bytes(self, origins: Sequence[str]) -> dict[str, int]:
-        """Estimate the memory of each origin's separate deltas, in bytes."""
+        """Estimate how many bytes each origin's uncompacted deltas use."""
         pipe = self._redis.pipeline(transaction=False)
         for origin in origins:
             pipe.memory_usage(self.keys.deltas(origin), samples=SAMPLES)
         return {origin: size or 0 for origin, size in zip(origins, pipe.execute(), strict=True)}
 
     def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
-        """Return the revision and the packed copy of the origin's manifest; None without a copy."""
+        """Return the origin's manifest as (revision, packed data), or None if not stored here."""
         packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
         return None if packed is None else (int(revision), packed)
 
     def dead(self) -> dict[str, Any]:
-        """Return {ORIGIN/seq: error} of the dead splits."""
+        """Return the error for each failed split, keyed by "ORIGIN/seq"."""
         raw = self._redis.hgetall(self.keys.dead)
         return {dot.decode(): json.loads(error) for dot, error in raw.items()}
 
     def latencies(self) -> list[float]:
-        """Return the latencies, from enqueue to commit, of the latest splits of this host's queues,
-        in seconds."""
+        """Return enqueue-to-commit latencies in seconds for recent splits queued on this host."""
         return [float(value) for value in self._redis.lrange(self.keys.latency, 0, -1)]
 
     def publish(
         self, publisher: str, tally: Tally, state: str, limit: int = 0, distinct: int | None = None
     ) -> Extent:
-        """Replace the sorted set by the tally's ``limit`` most frequent words (0: all), and store
-        its extent and ``state``, the digest of the tally's dots. Readers see the old or new set.
+        """Atomically replace the published set with the tally's most frequent words.
 
-        ``publisher`` is a name. ``distinct`` is the number of all words, if the tally has only the
-        most frequent ones.
+        ``limit`` is the number of words to publish, or 0 for all of them. ``state`` is the digest
+        of the dots in the tally, and is stored along with the extent. ``publisher`` identifies the
+        caller. If the tally has already been truncated, pass the original number of words as
+        ``distinct``.
         """
         return publication.publish(self._redis, self.keys, publisher, tally, state, limit, distinct)
 
     def note_published(self, state: str) -> Extent:
-        """Record that the sorted set, filled by commits, has all words of the dots with the digest
-        ``state``."""
+        """Mark the sorted set as complete for the digest ``state``.
+
+        This is for jobs whose commits update the sorted set directly.
+        """
         return publication.note(self._redis, self.keys, state)
 
     def extent(self) -> Extent | None:
-        """Return the publication's extent; None if there is no publication, or an earlier version
-        wrote it."""
+        """Return how much of the result is published.
+
+        Return None if nothing has been published or if an older version published it.
+        """
         return self.published_counts([])[0]
 
     def published_counts(self, words: Sequence[str]) -> tuple[Extent | None, list[int | None]]:
-        """Return ``extent`` and the published count of each word, None for an absent one. All are
-        read in one transaction."""
+        """Read the extent and each word's published count in a single transaction.
+
+        The count is None for words that are not in the published set.
+        """
         return publication.counts(self._redis, self.keys, words)
 
     def is_publishing(self, publisher: str) -> bool:
-        """Return True while ``publisher`` fills the next sorted set."""
+        """Return True if ``publisher`` is currently building a new sorted set."""
         return bool(self._redis.exists(self.keys.publishing(publisher)))
 
     def published_top(self, limit: int) -> list[tuple[str, int]]:
-        """Return the ``limit`` most frequent published words (0: all), in descending order."""
+        """Return the top ``limit`` published words in descending order, or all if it is 0."""
         rows = self._redis.zrevrange(self.keys.counts, 0, limit - 1, withscores=True)
         return [(word.decode(), int(count)) for word, count in rows]
 
     def published(self) -> Iterator[tuple[str, int | float]]:
-        """Yield all published words, read in slices. A score that is no whole number is a float."""
+        """Yield all published words and counts. Fractional scores are returned as floats."""
         return publication.read(self._redis, self.keys)
 
     def offer_sum(self, state: str, packed: bytes, distinct: int) -> None:
-        """Offer the packed sum of the dots with the digest ``state``, or its most frequent words.
+        """Make a packed sum available to the other drivers.
 
-        ``distinct`` is the number of all words. The offer expires after a minute, also if the
-        driver that made it dies.
+        ``state`` is the digest of the dots in the sum. The sum may be limited to the most frequent
+        words, so ``distinct`` gives the full number. The offer expires after a minute, even if this
+        driver dies.
         """
         sum_offer.write(self._redis, self.keys.sum, state, packed, distinct)
 
     def offered_sum(self, state: str) -> tuple[bytes, int] | None:
-        """Return the packed sum offered for exactly this ``state``, and the number of distinct
-        words; None without an offer."""
+        """Return the shared sum and its number of distinct words.
+
+        Return None unless a sum was offered for exactly this ``state``.
+        """
         return sum_offer.read(self._redis, self.keys.sum, state)
 
     def note_summing(self) -> None:
-        """Show the other drivers that the one of this replica's host still works on the sum."""
+        """Send a heartbeat to show that this host's driver is still computing the sum."""
         sum_offer.beat(self._redis, self.keys.sum)
 
     def summing_beats(self) -> int:
-        """Return a number that grows with each ``note_summing``."""
+        """Return the heartbeat counter that ``note_summing`` increments."""
         return int(self._redis.hget(self.keys.sum, "beats") or 0)
 
     def withdraw_sum(self) -> None:
-        """Let the offer expire in one second, so that drivers that are reading it can finish."""
+        """Expire the shared sum in one second, giving current readers time to finish."""
         sum_offer.withdraw(self._redis, self.keys.sum)
 
 
 def _through(note: bytes | None) -> tuple[int, str]:
-    """Parse "THROUGH DIGEST": the last of the dots 1..through, and their digest."""
+    """Parse a "THROUGH DIGEST" value into a sequence number and a digest."""
     through, digest = note.decode().split() if note else ("0", NO_DIGEST)
     return int(through), digest

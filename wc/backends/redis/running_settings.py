@@ -1,7 +1,7 @@
-"""Compares a running Redis with its files, redis.conf and users.acl, and restores the difference.
+"""Detect and undo differences between a running Redis server and its configuration files.
 
-`CONFIG SET` and `ACL SETUSER` change only the running server. Settings that redis.conf does not
-name are left alone.
+`CONFIG SET` and `ACL SETUSER` change the running server without updating redis.conf or users.acl.
+Settings that do not appear in redis.conf are left alone.
 """
 
 from __future__ import annotations
@@ -13,17 +13,16 @@ from typing import Any
 
 import redis
 
-#: A user that exists only within a transaction: Redis describes the rules of a file's user with it.
+#: A temporary user, created inside a transaction so that Redis normalizes the ACL file's rules.
 _SAMPLE = "faultline-sample"
 _UNITS = {"k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30}
 
 
 def changed_settings(client: redis.Redis, path: Path) -> dict[str, str]:
-    """Return the settings in the redis.conf at ``path`` that the server has changed, with the
-    file's values."""
+    """Return the redis.conf value of each setting that differs on the running server."""
     lines = [shlex.split(line, comments=True) for line in path.read_text().splitlines()]
     wanted = {name: " ".join(values) for name, *values in filter(None, lines)}
-    if "dir" in wanted:  # Redis names it without links
+    if "dir" in wanted:  # Redis reports this path with symlinks resolved
         wanted["dir"] = str(Path(wanted["dir"]).resolve())
     running: Any = client.config_get(*wanted)
     values = {_text(name): _text(value) for name, value in running.items()}
@@ -59,7 +58,7 @@ def changed(client: redis.Redis, path: Path) -> list[str]:
 
 
 def restore(client: redis.Redis, path: Path) -> list[str]:
-    """Give the server the settings and users of its files. Return what ``changed`` had returned."""
+    """Reset the server's settings and users to match its files, and return what was reset."""
     names, settings = changed(client, path), changed_settings(client, path)
     if settings:
         client.config_set(*(word for pair in settings.items() for word in pair))
@@ -73,14 +72,17 @@ def _text(value: str | bytes) -> str:
 
 
 def _bytes(value: str) -> str:
-    """Return a size such as 64mb in bytes, as the server does, and other values unchanged."""
+    """Convert a size such as 64mb to bytes, as Redis does. Leave other values unchanged."""
     size = re.fullmatch(r"(\d+)([kmg]b?)", value.lower())
     return str(int(size[1]) * _UNITS[size[2]]) if size else value
 
 
 def _words(answer: Any) -> Any:
-    """Return a description of a user without the order of its rules, which is random, and without
-    the default flag, which only some users show."""
+    """Normalize an ACL GETUSER reply for comparison.
+
+    Ignore the order of the rules, which is arbitrary, and the default sanitize-payload flag, which
+    is only shown for some users.
+    """
     if isinstance(answer, list):
         return [_words(each) for each in answer if each != b"sanitize-payload"]
     return frozenset(answer.split()) if isinstance(answer, str | bytes) else answer

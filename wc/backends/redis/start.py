@@ -1,8 +1,11 @@
-"""`python -m wc.backends.redis.start FOLDER COMMAND...`: mend Redis' files, then become Redis.
+"""Repair Redis's data files and then exec Redis.
 
-A power cut may leave zeros at the end of the append-only file: the file's size reached the disk,
-its last bytes did not. Redis refuses such a file, but reads one whose last command is cut short. It
-also never removes the temporary file of a save that died, which is as large as a checkpoint.
+Usage: `python -m wc.backends.redis.start DIRECTORY COMMAND...`
+
+A power cut can leave zeros at the end of the append-only file if its new size reached the disk
+before its contents. Redis refuses to load such a file, although it accepts a truncated final
+command. Redis also never removes the temporary file from an interrupted save, which can be as large
+as a checkpoint.
 """
 
 from __future__ import annotations
@@ -11,12 +14,15 @@ import os
 import sys
 from pathlib import Path
 
-#: Bytes that are read at once.
+#: The number of bytes to read at a time.
 BLOCK_BYTES = 1 << 16
 
 
 def mend(folder: Path) -> None:
-    """Mend the folder of a Redis that does not run. Errors are printed: it may start anyway."""
+    """Repair the data directory of a stopped Redis server.
+
+    Errors are printed rather than raised, because Redis may be able to start anyway.
+    """
     try:
         for path in folder.glob("appendonlydir/*.incr.aof"):
             _cut_zeros(path)
@@ -27,7 +33,7 @@ def mend(folder: Path) -> None:
 
 
 def _cut_zeros(path: Path) -> None:
-    """Remove the zeros at a file's end. No whole command has them: each ends with a newline."""
+    """Strip trailing zeros from a file. This is safe because every command ends in a newline."""
     with path.open("rb") as file:
         size = end = begin = file.seek(0, os.SEEK_END)
         while end and end == begin:

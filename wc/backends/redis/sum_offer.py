@@ -1,17 +1,17 @@
-"""The sum of a job that the sum leader offers to other drivers: a hash of pieces that expires."""
+"""Share the sum leader's totals with the other drivers, as chunks in an expiring hash."""
 
 from __future__ import annotations
 
 from typing import Any
 
-#: Seconds until a sum expires after the last write, and after it is withdrawn.
+#: The sum's time to live in seconds, after the last write and after being withdrawn.
 KEPT_SECONDS, LAST_SECONDS = 60, 1
-#: Size of a piece. Redis serves other clients between two pieces.
+#: The chunk size. Redis can serve other clients between chunks.
 PIECE_BYTES = 4 << 20
 
 
 def write(client: Any, key: str, state: str, packed: bytes, distinct: int) -> None:
-    """See ResultStore.offer_sum. ``state`` is written last, so that no partial sum is offered."""
+    """Implement ResultStore.offer_sum, writing ``state`` last so partial sums are never used."""
     client.unlink(key)
     whole = memoryview(packed)
     starts = range(0, len(packed), PIECE_BYTES)
@@ -29,7 +29,7 @@ def read(client: Any, key: str, state: str) -> tuple[bytes, int] | None:
         return None
     pieces, distinct = offered
     values = [client.hget(key, number) for number in range(pieces)]
-    # Another sum may have been written over it meanwhile.
+    # The sum may have been overwritten while we were reading it.
     whole = None not in values and _offered(client, key, state) == offered
     return (b"".join(values), distinct) if whole else None
 
@@ -48,9 +48,9 @@ def withdraw(client: Any, key: str) -> None:
 
 
 def _offered(client: Any, key: str, state: str) -> tuple[int, int] | None:
-    """Return the number of pieces and of distinct words; None without an offer for ``state``."""
+    """Return the number of chunks and distinct words, or None if no offer matches ``state``."""
     offered, *numbers = client.hmget(key, "state", "pieces", "distinct")
-    # An earlier version does not write the number of words: ignore its offer.
+    # Ignore offers from older versions, which do not include the number of words.
     if offered != state.encode() or None in numbers:
         return None
     pieces, distinct = map(int, numbers)

@@ -1,4 +1,7 @@
-"""WorkQueue on Redis: a stream with a consumer group for each origin; typed calls of lua/."""
+"""Work queues in Redis, with one stream and consumer group per origin.
+
+Most methods are typed wrappers around the functions in lua/.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +15,16 @@ from wc.backends.api import Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.manifests.splits import Split, split_from_json
 
-#: A split is a straggler when its lease has lasted for STRAGGLER_FACTOR times the median pace, and
-#: at least STRAGGLER_SECONDS. Two speculative copies of a split are at least COPY_SECONDS apart.
+#: A split is a straggler once it has taken STRAGGLER_FACTOR times as long as expected, and at least
+#: STRAGGLER_SECONDS. Speculative copies of the same split start at least COPY_SECONDS apart.
 STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS = 1.5, 1.0, 2.0
 
 
 class WorkQueue:
-    """One job's queues of splits on one replica: the queue of its host, and those of adopted
-    origins.
+    """A job's split queues on one replica, for its own host and any origins it has adopted.
 
-    A claim is a lease: it lasts while the worker renews it, and another worker takes over the split
-    when it expires.
+    A worker that claims a split gets a lease, which it must keep renewing. If the lease expires,
+    another worker takes over the split.
     """
 
     def __init__(self, client: redis.Redis, job: str, home: str) -> None:
@@ -33,8 +35,10 @@ class WorkQueue:
     # The driver's side.
 
     def enqueue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
-        """Add the splits (seq, split) above the high-water mark, seq ascending. Return their
-        number."""
+        """Enqueue (seq, split) pairs and return how many were added.
+
+        The pairs must be in ascending order. Splits at or below the high-water mark are skipped.
+        """
         args: list[Any] = [origin]
         for seq, split in splits:
             args += (seq, split.to_json())
@@ -42,7 +46,7 @@ class WorkQueue:
         return int(self._redis.fcall("wc_enqueue", len(names), *names, *args))
 
     def inject(self, origin: str, splits: Iterable[DueSplit]) -> int:
-        """Enqueue splits of a stream, whose latencies are measured. Return the new ``backlog``."""
+        """Enqueue streaming splits with latency tracking, and return the new backlog size."""
         args: list[Any] = [origin]
         for due in splits:
             args += (due.seq, due.split.to_json(), f"{due.late:.6f}", due.inputs)
@@ -61,7 +65,7 @@ class WorkQueue:
         return latencies
 
     def oldest(self, origin: str) -> float:
-        """Return the age of the backlog's oldest split, in seconds; 0 if the backlog is empty."""
+        """Return the age of the oldest queued split in seconds, or 0 if the queue is empty."""
         pipe = self._redis.pipeline(transaction=False)
         pipe.time()
         pipe.xrange(self.keys.tasks(origin), count=1)
@@ -72,8 +76,11 @@ class WorkQueue:
         return float(max(0.0, seconds + microseconds / 1e6 - added))
 
     def requeue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
-        """Make every entry claimable that is not leased. Put back those of the splits that are
-        neither settled here nor queued, and return their number."""
+        """Requeue lost splits and return how many were added.
+
+        Splits that are already settled or queued are skipped. This also makes every unleased entry
+        in the queue claimable.
+        """
         args: list[Any] = []
         for seq, split in splits:
             args += (seq, split.to_json())
@@ -92,7 +99,7 @@ class WorkQueue:
     # The workers' side.
 
     def claim(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
-        """Lease up to ``limit`` free splits, all of one origin; return [] if there are none."""
+        """Lease up to ``limit`` unclaimed splits from a single origin."""
         keys = self.keys
         names = [name for o in origins for name in (keys.tasks(o), keys.started(o))]
         reply = self._redis.fcall("wc_claim", len(names), *names, consumer, limit, *origins)
@@ -106,9 +113,12 @@ class WorkQueue:
     def takeover(
         self, consumer: str, lease_ms: int, limit: int, max_deliveries: int, origins: Sequence[str]
     ) -> list[Claim]:
-        """Lease up to ``limit`` splits, all of one origin, whose lease was not renewed for
-        ``lease_ms``. A split that was delivered ``max_deliveries`` times leaves the queue instead:
-        it is given up, unless it is settled here."""
+        """Take over up to ``limit`` expired leases from a single origin.
+
+        A lease expires if it is not renewed for ``lease_ms``. A split that has already been
+        delivered ``max_deliveries`` times is dequeued instead, and marked as dead unless it is
+        settled here.
+        """
         keys = self.keys
         names = [keys.dead, keys.errors, keys.stats]
         names += [name for o in origins for name in (keys.tasks(o), keys.retracted(o))]
@@ -118,8 +128,10 @@ class WorkQueue:
         return [self._claim(row, int(row[4])) for row in reply]
 
     def speculate(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
-        """Return speculative copies of up to ``limit`` stragglers of other workers, all of one
-        origin. The other workers keep their leases."""
+        """Claim speculative copies of up to ``limit`` slow splits from a single origin.
+
+        The workers that are already counting them keep their leases.
+        """
         keys = self.keys
         names = [keys.pace, keys.stats]
         for origin in origins:
@@ -129,12 +141,12 @@ class WorkQueue:
         return [self._claim(row, 0) for row in reply]
 
     def renew(self, consumer: str, origin: str, entries: Sequence[str]) -> list[bool]:
-        """Renew leases. Return one bool an entry: True if renewed, False if the lease is lost."""
+        """Renew leases, returning True for each one renewed and False for each one lost."""
         reply = self._redis.fcall("wc_renew", 1, self.keys.tasks(origin), consumer, *entries)
         return [bool(renewed) for renewed in reply]
 
     def drop(self, origin: str, claims: Iterable[Claim]) -> None:
-        """End the leases of splits that need no counting."""
+        """Dequeue claimed splits that no longer need to be counted."""
         keys = self.keys
         names = [keys.tasks(origin), keys.started(origin), keys.copies(origin)]
         args = [value for claim in claims for value in (claim.seq, claim.entry)]
@@ -150,11 +162,13 @@ class WorkQueue:
         consumer: str = "",
         others: Sequence[str] = (),
     ) -> bool:
-        """Record why a split failed. Return True if it is given up, because the error is ``final``
-        or the split was delivered too often; False if it will be tried again, or is settled here.
+        """Record why a split failed, and return True if the failure is permanent.
 
-        ``others``: hosts where the error may not occur. The split is free for them at once, and is
-        given up only after all of them have failed too.
+        A failure is permanent if ``final`` is set or the split has reached ``max_deliveries``.
+        Return False if the split will be retried or is already settled.
+
+        ``others`` lists hosts where the split might still succeed. They can claim it immediately,
+        and it is only marked as dead once they have all failed too.
         """
         keys, origin = self.keys, claim.origin
         names = [keys.tasks(origin), keys.errors, keys.dead, keys.stats]

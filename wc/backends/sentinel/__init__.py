@@ -1,1 +1,1 @@
-"""The backend of replication = "wait", in which Sentinel elects the primary. Runs on hosts."""
+"""The Redis Sentinel backend, which hosts use when replication = "wait"."""

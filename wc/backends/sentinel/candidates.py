@@ -1,11 +1,13 @@
-"""Makes replicas eligible for a failover again that had lost the primary long before it died.
+"""Make long-disconnected replicas eligible for failover again.
 
-A Sentinel skips a replica whose link had been down for more than ten times
-``down-after-milliseconds`` when the primary died: the primary may return with newer data. If the
-primary does not return, or has lost its data, no replica would ever be chosen. So a Sentinel that
-finds no eligible replica runs this program. The program gives the primary time to return, then sets
-the same primary on each such replica again. Redis then resets the time of the lost link, and keeps
-the replication offset: at their next try, the Sentinels choose the replica with the most data.
+Sentinel will not promote a replica that had been disconnected for more than ten times
+``down-after-milliseconds`` when the primary died, because the primary might come back with newer
+data. If the primary is gone for good or has lost its data, failover would never happen.
+
+A Sentinel runs this program when it finds no eligible replica. After giving the primary time to
+come back, the program points each disconnected replica at the same primary again. That resets the
+replica's link downtime but keeps its replication offset, so the next failover attempt promotes the
+replica with the most data.
 """
 
 from __future__ import annotations
@@ -23,21 +25,21 @@ from wc.backends.sentinel.setup import USER, Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 
-#: The event of a Sentinel that has found no eligible replica.
+#: The event that Sentinel emits when it finds no eligible replica.
 NOBODY = "-failover-abort-no-good-slave"
-#: Time for the primary to return with its data, in multiples of ``down_after``.
+#: How long to wait for the primary to come back, in multiples of ``down_after``.
 RETURN = 5.0
 
 
 def script(config: Path) -> str:
-    """Return the shell script that a Sentinel runs with each event. It starts Python for NOBODY."""
+    """Return a Sentinel notification script that runs this module if no replica is eligible."""
     isolated = ["-I"] if sys.flags.isolated else []
     command = [sys.executable, *isolated, "-m", __name__, "--config", str(config.absolute())]
     return f'#!/bin/sh\n[ "$1" != {NOBODY} ] || exec {shlex.join(command)}\n'
 
 
 def readmit(setup: Setup, secret: str) -> None:
-    """Make all replicas without a link to the primary eligible, once it has had time to return."""
+    """Make disconnected replicas eligible for failover if the primary has been down too long."""
     states = sentinels.states(setup.sentinels, setup.service, USER, secret)
     away = max((int(state.get("s-down-time", 0)) for state in states.values()), default=0) / 1000
     if away < (patience := RETURN * setup.down_after):
@@ -49,14 +51,15 @@ def readmit(setup: Setup, secret: str) -> None:
 
 
 def _follow_anew(server: ReplicaAddress, secret: str) -> bool:
-    """Set the same primary again on a replica without a link. Return True if that was done."""
+    """Point a disconnected replica at its primary again, and return True if it was reset."""
     connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
     with redis.Redis(server.host, server.port, **connection_options) as client:
         try:
             info: Any = client.info("replication")
             if info.get("master_link_status") != "down":
                 return False
-            pipe: Any = client.pipeline()  # a transaction: it takes no writes in between
+            # Use a transaction so that no writes are accepted in between.
+            pipe: Any = client.pipeline()
             pipe.execute_command("SLAVEOF", "NO", "ONE")
             pipe.execute_command("SLAVEOF", info["master_host"], info["master_port"])
             pipe.execute()
@@ -69,7 +72,7 @@ def main(argv: list[str] | None = None) -> int:
     parser = host_program.parser(
         "wc.backends.sentinel.candidates", __doc__, "0 success", "--config etc/servers.json"
     )
-    arguments, _ = parser.parse_known_args(argv)  # a Sentinel adds the event and what it is about
+    arguments, _ = parser.parse_known_args(argv)  # Sentinel appends the event and its details
     try:
         setup = Setup.read(arguments.config)
         readmit(setup, setup.password())

@@ -1,8 +1,8 @@
-"""The single replica of `wait` mode: a primary with its replicas. Sentinels choose the primary.
+"""Present a Sentinel-managed primary and its replicas as a single replica (`wait` mode).
 
-Every new connection goes to the primary that the Sentinels name. To the caller, a failover looks
-like a restart of a single server: calls fail, then the probe succeeds, and work goes on at the new
-primary. A demoted primary refuses writes, which closes the connection.
+Each new connection asks the Sentinels for the current primary. To the caller, a failover looks like
+a server restart. Calls fail for a while, then a probe succeeds and work resumes on the new primary.
+A demoted primary rejects writes, which causes the client to disconnect from it.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from wc.core.config import Config
 
 
 class SentinelReplica(Replica):
-    """The servers of all hosts as one replica, with the name of the first host."""
+    """A logical replica made up of every host's server and named after the first host."""
 
-    #: Maximum seconds between two probes. Short, so that work goes on soon after a failover.
+    #: The maximum delay between probes, in seconds. It is short to resume quickly after a failover.
     longest_pause = 0.5
 
     def __init__(self, config: Config, user: str) -> None:
@@ -72,8 +72,11 @@ class SentinelReplica(Replica):
 
 
 def _role(named: bool, followed: bool, *, primary_answers: bool) -> str:
-    """Return a server's role. ``named``: the Sentinels name it as the primary; ``followed``: the
-    primary lists it as a replica."""
+    """Determine a server's role.
+
+    ``named`` is True if the Sentinels report it as the primary, and ``followed`` is True if the
+    primary lists it as a replica.
+    """
     if named:
         return "primary" if primary_answers else "away"
     if followed:
@@ -82,5 +85,5 @@ def _role(named: bool, followed: bool, *, primary_answers: bool) -> str:
 
 
 def _is_replica(key: str, value: Any) -> bool:
-    """Return True for the fields slave0, slave1, ... of INFO."""
+    """Return True if an INFO field describes a replica (slave0, slave1 and so on)."""
     return key.removeprefix("slave").isdigit() and isinstance(value, dict)

@@ -1,9 +1,11 @@
-"""A ResultStore that acknowledges a commit once a write quorum of servers has it.
+"""A ResultStore that only acknowledges a commit once it has reached a write quorum.
 
-WAIT returns how many replicas have the connection's last write. If the connection wrote nothing, as
-for a duplicate on a new connection, WAIT counts replicas that may lack the commit. So each commit
-also writes the key FENCE: a replica that has this write has everything before it. If too few
-replicas have it, the commit is refused. The worker then sends it again, which adds nothing twice.
+WAIT returns the number of replicas that have received the connection's last write. If the
+connection has not written anything, such as when it commits a duplicate, that number can include
+replicas that are missing the commit. Every commit therefore also writes the FENCE key, since a
+replica that has received this write must have all earlier ones.
+
+A commit that reaches too few replicas is rejected, and the worker can safely retry it.
 """
 
 from __future__ import annotations
@@ -18,13 +20,12 @@ from wc.backends.redis import keys
 from wc.backends.redis.client import GuardedRedis
 from wc.backends.redis.result_store import ResultStore
 
-#: Seconds for which a commit waits for the replicas; less than a client's time-out.
+#: How many seconds a commit waits for replication. This must be less than the client timeout.
 WAIT_SECONDS = 2.0
 
 
 class WaitingResultStore(ResultStore):
-    """A ResultStore with a write ``quorum``: the number of ``servers``, with the primary, that must
-    have a commit."""
+    """A ResultStore whose commits must reach ``quorum`` servers, including the primary."""
 
     def __init__(self, client: GuardedRedis, job: str, quorum: int, servers: int) -> None:
         super().__init__(client, job)
@@ -36,12 +37,12 @@ class WaitingResultStore(ResultStore):
         return [bool(applied) for applied in reply]
 
     def _acknowledged(self, client: redis.Redis, commands: list[tuple[Any, ...]]) -> list[int]:
-        """Run the commands in one transaction. Return the last one's reply once the quorum has it.
+        """Run commands in a transaction, wait for the quorum, and return the last reply.
 
-        Raises redis.ResponseError if too few servers have it in time.
+        Raises redis.ResponseError if the quorum is not reached in time.
         """
         pipe: Any = client.pipeline(transaction=False)
-        # MULTI and EXEC by hand, because WAIT does not wait inside a transaction.
+        # Send MULTI and EXEC explicitly, because WAIT does not block inside a transaction.
         pipe.execute_command("MULTI")
         for command in commands:
             pipe.execute_command(*command)

@@ -1,4 +1,4 @@
-"""Asks the Sentinels for the primary."""
+"""Ask the Sentinels which server is the primary."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from redis.sentinel import MasterNotFoundError, Sentinel
 from wc.backends.redis.replica import options
 from wc.core.config import ReplicaAddress
 
-#: Seconds that one Sentinel has to answer before the next is asked.
+#: How many seconds to wait for one Sentinel before trying the next.
 ANSWER_SECONDS = 1.0
 
 
 class Sentinels(Sentinel):
-    """Thread-safe Sentinel client. redis-py's own reorders its list of Sentinels without a lock."""
+    """A thread-safe Sentinel client. The base class reorders its Sentinel list without a lock."""
 
     def __init__(self, addresses: tuple[ReplicaAddress, ...], user: str, password: str) -> None:
         connection_options = options(user, password, ANSWER_SECONDS)
         pairs = [(address.host, address.port) for address in addresses]
-        initialize: Any = super().__init__  # some versions of redis-py have types here
+        initialize: Any = super().__init__  # only some redis-py versions annotate this
         initialize(pairs, sentinel_kwargs=connection_options)
         self._lock = threading.Lock()
 
     def discover_master(self, service_name: str) -> tuple[str, int]:
-        """Return the primary's address. Raises redis.ConnectionError if no Sentinel knows one."""
+        """Return the primary's address, or raise redis.ConnectionError if none is found."""
         with self._lock:
             try:
                 discover: Any = super().discover_master
@@ -40,8 +40,10 @@ class Sentinels(Sentinel):
 
 
 def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
-    """Return the primary's address from the newest of the Sentinels' answers (SENTINEL MASTER);
-    None without an answer."""
+    """Return the primary's address according to the most up-to-date Sentinel.
+
+    ``states`` contains SENTINEL MASTER replies. Return None if it is empty.
+    """
     if not states:
         return None
     newest = max(states.values(), key=lambda state: int(state["config-epoch"]))
@@ -49,7 +51,7 @@ def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
 
 
 def silent(servers: tuple[ReplicaAddress, ...], user: str, password: str) -> list[str]:
-    """Return the names of the servers that do not answer."""
+    """Return the names of the servers that do not respond to a ping."""
     names = []
     for server in servers:
         connection_options = options(user, password, ANSWER_SECONDS)
@@ -64,7 +66,7 @@ def silent(servers: tuple[ReplicaAddress, ...], user: str, password: str) -> lis
 def states(
     addresses: tuple[ReplicaAddress, ...], service: str, user: str, password: str
 ) -> dict[str, dict[str, Any]]:
-    """Return the primary's state from each Sentinel that answers, by the Sentinel's host."""
+    """Return each reachable Sentinel's view of the primary, keyed by host name."""
     answers = {}
     for address in addresses:
         connection_options = options(user, password, ANSWER_SECONDS)

@@ -1,4 +1,4 @@
-"""A host's servers.json: the settings of its Redis and its Sentinel in `wait` mode."""
+"""Read servers.json, which configures a host's Redis server and Sentinel in `wait` mode."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ import msgspec
 
 from wc.core.config import ReplicaAddress
 
-#: The Redis user by which servers and Sentinels talk to each other.
+#: The Redis user that servers and Sentinels use to talk to each other.
 USER = "peer"
 
 
 class Setup(msgspec.Struct, frozen=True):
-    """The settings. ``service`` is the Sentinels' name for the primary, ``program`` the path of the
-    Redis server. The folder ``etc`` has the provisioned configurations, ``work`` the ones in use,
-    and ``data`` the files that Redis saves. A failover begins when ``quorum`` Sentinels had no
-    answer from the primary for ``down_after`` seconds."""
+    """The contents of servers.json.
+
+    ``service`` is the Sentinel service name and ``program`` is the path to the Redis executable.
+    The ``etc`` directory holds the provisioned configuration files, ``work`` holds the live ones,
+    and ``data`` holds Redis's data. A failover starts when ``quorum`` Sentinels have not heard from
+    the primary for ``down_after`` seconds.
+    """
 
     service: str
     host: str
@@ -32,7 +35,7 @@ class Setup(msgspec.Struct, frozen=True):
 
     @classmethod
     def read(cls, path: Path) -> Setup:
-        """Read the file. Raises OSError, ValueError."""
+        """Load the settings from a file. Raises OSError or ValueError on failure."""
         return msgspec.json.decode(path.read_bytes(), type=cls, dec_hook=lambda _, path: Path(path))
 
     @property

@@ -1,15 +1,16 @@
-"""Starts a host's Redis or Sentinel in `wait` mode, and finds its role at each start.
+"""Start a host's Redis server or Sentinel with the correct role in `wait` mode.
 
-Both programs write the current primary into their own configuration. So there are two files: the
-provisioned text, and the configuration in use. This program makes the second at each start, from
-the first and from the Sentinels' answers.
+Both programs rewrite their configuration to record the current primary, so the live file is kept
+separate from the provisioned one. At each start, this program regenerates the live file from the
+provisioned file and the Sentinels' current state.
 
-A primary that died may have lost its last acknowledged writes, or all data if its files were
-deleted. As the primary, it would make the replicas drop them too. So it waits until the Sentinels
-have chosen another primary, and follows that one. It becomes the primary again only if no other
-server has data, or if it has data and the Sentinels choose no other. An empty replica, which died
-before it had saved anything, waits for a primary while another server has data. Otherwise the
-Sentinels could choose the empty replica, and the others would drop their data.
+A crashed primary may have lost acknowledged writes, or everything if its files were deleted. If it
+resumed as the primary, its replicas would discard that data too. It therefore waits for the
+Sentinels to promote another server and becomes a replica of that server. It only resumes as the
+primary if no other server has data, or if it has data and no other server gets promoted.
+
+Similarly, a replica that crashed before saving anything waits for a primary as long as another
+server has data. Otherwise, the Sentinels could promote the empty replica and wipe the others.
 """
 
 from __future__ import annotations
@@ -31,16 +32,16 @@ from wc.core import host_program
 from wc.core.config import ReplicaAddress
 from wc.core.files import atomic_file
 
-#: Seconds between two checks of the other servers, and between two messages about the wait.
+#: How often to poll the other servers and to log a message while waiting, in seconds.
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
-#: Time for the Sentinels to choose another primary before a former one with data takes over again,
-#: in multiples of ``down_after``.
+#: How long a former primary that still has data waits for a failover before resuming its role, in
+#: multiples of ``down_after``.
 PATIENCE = 7.5
-#: Maximum size of an append-only file without data: it has a base without keys and functions.
+#: An append-only file up to this size is considered to hold no keys or functions.
 EMPTY_BYTES = 1024
-#: The program in the folder ``work`` that a Sentinel runs with each event (candidates.py).
+#: The name of Sentinel's notification script in the ``work`` directory (see candidates.py).
 EVENTS = "on-event"
-#: Directives in a Sentinel's file that hold its own state.
+#: The directives that Sentinel uses to save its state in its configuration file.
 LEARNED = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
 
 
@@ -51,10 +52,10 @@ def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) ->
 
 
 def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> str:
-    """Return sentinel.conf, with the state from the file ``before`` about present servers.
+    """Generate sentinel.conf, carrying over saved state from the previous file, ``before``.
 
-    The file lists all replicas. Otherwise the Sentinel would discover them only every ten seconds,
-    and could choose no other primary until then.
+    State for servers that have left the cluster is dropped. All replicas are listed explicitly,
+    because Sentinel only discovers them every ten seconds and cannot fail over until it has.
     """
     primary, learned = setup.servers[0], []
     servers = {f"{each.host} {each.port}": each for each in setup.servers}
@@ -79,31 +80,34 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
 
 
 def may_lead(has_data: bool, keys: dict[str, int], servers: int, waited: float) -> bool:
-    """Return True if a starting server that is named as the primary may be the primary.
+    """Return True if it is safe for the designated primary to start in that role.
 
-    ``keys``: the number of keys of each other server that answers; ``servers``: the number of all
-    servers; ``waited``: the time waited, as a fraction of the Sentinels' time to choose another.
+    ``keys`` gives the number of keys on each reachable peer, and ``servers`` is the total number of
+    servers. ``waited`` is the elapsed time as a fraction of the failover timeout.
     """
     if has_data:
         return waited > 1 or not any(keys.values())
-    # An empty primary would erase its replicas, and a server that does not answer may have data.
+    # An empty primary would wipe its replicas, and an unreachable server may still have data.
     return not any(keys.values()) and 1 + len(keys) > servers // 2
 
 
 def may_follow(
     has_data: bool, started_before: bool, answers: bool, keys: dict[str, int], waited: float
 ) -> bool:
-    """Return True if a starting server may be a replica of the primary.
+    """Return True if it is safe for a server to start as a replica.
 
-    ``answers``: True if the primary does. ``keys``, ``waited``: see ``may_lead``. At a host's first
-    start the server does not wait, because the others may wait for it.
+    ``answers`` is True if the primary is reachable. See ``may_lead`` for ``keys`` and ``waited``. A
+    server never waits on its first start, because the other servers may be waiting for it.
     """
     nobody = waited > 2 and not any(keys.values())
     return has_data or not started_before or answers or nobody
 
 
 def choose_primary(setup: Setup, secret: str) -> ReplicaAddress | None:
-    """Return the server to follow; None if this one is the primary. Waits until that is clear."""
+    """Wait until this server's role is known.
+
+    Return the server to replicate from, or None if this server should be the primary.
+    """
     has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
     patience = PATIENCE * setup.down_after
     began = time.monotonic()
@@ -124,8 +128,10 @@ def choose_primary(setup: Setup, secret: str) -> ReplicaAddress | None:
 
 
 def _awaited(patience: float | None, keys: dict[str, int], others: list[str]) -> str:
-    """Return the message of a waiting server. ``patience``: its maximum wait in seconds, if it has
-    data."""
+    """Return a log message that explains what the server is waiting for.
+
+    ``patience`` is the maximum wait in seconds, or None if the server has no data.
+    """
     if patience is not None:
         return (
             f"this server was the primary and may have lost writes, waiting up to {patience:g} s"
@@ -143,7 +149,7 @@ def _has_data(setup: Setup) -> bool:
 
 
 def _named(setup: Setup, secret: str) -> ReplicaAddress:
-    """Return the primary: the Sentinels' answer, else the last known one, else the first host."""
+    """Ask the Sentinels for the primary, falling back to the last known one or the first host."""
     states = sentinels.states(setup.sentinels, setup.service, USER, secret)
     place = sentinels.primary(states) or _remembered(setup)
     return next((s for s in setup.servers if (s.host, s.port) == place), setup.servers[0])
@@ -161,7 +167,7 @@ def _remembered(setup: Setup) -> tuple[str, int] | None:
 
 
 def _keys(server: ReplicaAddress, secret: str) -> int | None:
-    """Return the number of keys and functions of a server; None if it does not answer."""
+    """Count the keys and functions on a server, or return None if it is unreachable."""
     connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
     with redis.Redis(server.host, server.port, **connection_options) as client:
         try:
@@ -173,9 +179,9 @@ def _keys(server: ReplicaAddress, secret: str) -> int | None:
 
 
 def prepare(program: str, setup: Setup, config: Path) -> Path:
-    """Write the program's configuration, and return its path. ``config`` is the path of the setup.
+    """Write the live configuration file for Redis or Sentinel, and return its path.
 
-    Raises OSError.
+    ``config`` is the path to servers.json. Raises OSError on failure.
     """
     secret = setup.password()
     path = setup.work / f"{program}.conf"

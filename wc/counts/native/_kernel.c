@@ -1,16 +1,16 @@
-/* The compiled kernel's module: counting and folding. wc/counts/kernel.py defines the interface of kernels.
+/* The C extension that counts words and sums deltas. See wc/counts/kernel.py for the kernel interface.
  *
- * A Table maps words to counts (table/table.h). It is fed with text (scan/text.h), with words, or with
+ * A Table maps words to counts (table/table.h). Its input can be text (scan/text.h), a list of words, or
  * deltas (deltas_type.h).
  *
- * The interpreter's lock is released while text is scanned, deltas are checked and folded, and
- * words are sorted. A Table must not be used by two threads at once: the second gets an error.
+ * The GIL is released while scanning text, validating and adding deltas, and sorting words. A Table is
+ * not thread-safe. If two threads use it at once, the second one gets an error.
  */
 #ifndef Py_LIMITED_API
-#define Py_LIMITED_API 0x030B0000 /* one build for Python 3.11 and all later ones */
+#define Py_LIMITED_API 0x030B0000 /* a single build works on Python 3.11 and later */
 #endif
-/* Newer headers break two things on an older Python, so neither is used: the Py_RETURN_ macros
- * (3.12 omits a reference that 3.11 needs), and formats with # (3.13 ignores PY_SSIZE_T_CLEAN). */
+/* Avoid the Py_RETURN_ macros and # formats, which break on older Pythons when built with newer headers.
+ * The 3.12 macros omit a reference that 3.11 needs, and 3.13 ignores PY_SSIZE_T_CLEAN. */
 #include <Python.h>
 
 #include "deltas/fold.h"
@@ -25,10 +25,10 @@ typedef struct {
 } TableObject;
 
 static PyTypeObject *TableType;
-static PyObject *BadText;  /* (offset, at most four bytes from there on) */
+static PyObject *BadText;  /* (offset, up to four bytes starting at that offset) */
 static PyObject *LongWord;
 static PyObject *BadDelta; /* (reason) */
-static PyObject *xxh3_128; /* the checksum of deltas */
+static PyObject *xxh3_128; /* computes delta checksums */
 
 static int
 begin(TableObject *self)
@@ -41,7 +41,7 @@ begin(TableObject *self)
     return 0;
 }
 
-/* Set the exception for a failure and return true; return false for OK. */
+/* Set the Python exception for an error code and return true, or return false if the code is OK. */
 static bool
 failed_with(int failure)
 {
@@ -78,8 +78,8 @@ Table_dealloc(TableObject *self)
     Py_DECREF(type);
 }
 
-/* Feed a piece of text to a table, or end the text if `piece` is NULL. Returns None, or NULL with an
- * exception. */
+/* Feed a chunk of text to a table, or finish the text if `piece` is NULL. Returns None, or NULL with an
+ * exception set. */
 static PyObject *
 fed(TableObject *self, const Py_buffer *piece, TableObject *wide)
 {
@@ -142,8 +142,8 @@ Table_clear(TableObject *self, PyObject *Py_UNUSED(ignored))
     return Py_NewRef(Py_None);
 }
 
-/* Convert a str to a word, which is valid as long as the str. Returns -1 with an exception if the str has no
- * UTF-8 encoding or is too long. */
+/* Convert a str to a Word that borrows the str's buffer. Sets an exception and returns -1 if the str is
+ * too long or cannot be encoded as UTF-8. */
 static int
 word_from(const Table *table, PyObject *text, Word *word)
 {
@@ -191,7 +191,7 @@ pair_of(const Table *table, const Entry *entry)
     return Py_BuildValue("(NK)", word, (unsigned long long)entry->count);
 }
 
-/* Return a list of the last `most` rows before `last`, in reverse order; or NULL with an exception. */
+/* Return the `most` rows before `last` as a list in reverse order, or NULL with an exception set. */
 static PyObject *
 pairs_of(const Table *table, const Row *last, Py_ssize_t most)
 {
@@ -228,8 +228,8 @@ Table_top(TableObject *self, PyObject *argument)
     return pairs;
 }
 
-/* rows(first, most): return up to `most` words from slot `first` on, as (next slot or 0 at the end, list of
- * (word, count)). */
+/* rows(first, most): read up to `most` words, starting at slot `first`. Returns the next slot (0 when
+ * done) and a list of (word, count) pairs. */
 static PyObject *
 Table_rows(TableObject *self, PyObject *args)
 {
@@ -255,8 +255,8 @@ Table_rows(TableObject *self, PyObject *args)
     return rows ? Py_BuildValue("nN", (Py_ssize_t)next, rows) : NULL;
 }
 
-/* part(first, most): return up to `most` words from slot `first` on, as (next slot or 0 at the end, list of
- * count, word, count, word, ... in descending order). */
+/* part(first, most): read up to `most` words, starting at slot `first`. Returns the next slot (0 when
+ * done) and a flat list of alternating counts and words in descending order. */
 static PyObject *
 Table_part(TableObject *self, PyObject *args)
 {
@@ -401,6 +401,6 @@ PyInit__kernel(void)
         PyModule_AddObjectRef(module, "Table", type) < 0) {
         Py_CLEAR(module);
     }
-    TableType = (PyTypeObject *)type; /* kept for good, as the exceptions are */
+    TableType = (PyTypeObject *)type; /* never released, like the exception types */
     return module;
 }

@@ -1,4 +1,4 @@
-/* Shared by all parts of the kernel: loading numbers, hash mixing, and bytes that grow. */
+/* Helpers used throughout the kernel: integer loads, hash mixing and growable buffers. */
 #ifndef FAULTLINE_BASE_H
 #define FAULTLINE_BASE_H
 
@@ -19,7 +19,7 @@
 #include <emmintrin.h>
 #endif
 
-/* Results of functions that can fail. */
+/* Status codes for functions that can fail. */
 enum { OK = 0, NO_MEMORY = -1, TOO_LARGE = -2, BAD_TEXT = -3, LONG_WORD = -4 };
 
 #if defined(__BYTE_ORDER__) && __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__
@@ -56,7 +56,7 @@ load8(const uint8_t *bytes)
     return value;
 }
 
-/* Load eight bytes as a little-endian number on every machine. */
+/* Load eight bytes as a little-endian integer, regardless of the machine's byte order. */
 static inline uint64_t
 little8(const uint8_t *bytes)
 {
@@ -87,7 +87,7 @@ mix(uint64_t a, uint64_t b)
 #endif
 }
 
-/* Grow a block to at least `needed` bytes: by at least a quarter, and to at least `least` bytes. */
+/* Ensure that a buffer can hold `needed` bytes. It grows by 25% or more, to a minimum of `least` bytes. */
 static inline int
 reserve(uint8_t **block, size_t *room, size_t needed, size_t least)
 {

@@ -1,6 +1,6 @@
-/* Table's methods for deltas: add, subtract, pack. Included by _kernel.c.
+/* The Table methods that work with deltas: add, subtract and pack. Included by _kernel.c.
  *
- * All deltas of a call are checked before the first is used. The package xxhash computes checksums.
+ * Each call validates all of its deltas before applying any. Checksums come from the xxhash package.
  */
 #ifndef FAULTLINE_DELTAS_H
 #define FAULTLINE_DELTAS_H
@@ -14,8 +14,8 @@ digest_of(const uint8_t *bytes, size_t length)
     return digest;
 }
 
-/* Check a delta's magic, version and checksum. Returns an error message or NULL; "" if an exception is set
- * or the version is unknown. */
+/* Check a delta's magic number, version and checksum. Returns an error message, or NULL on success. The
+ * message is empty if an exception is already set or the version is unknown. */
 static const char *
 check_head(const uint8_t *at, size_t size)
 {
@@ -29,8 +29,8 @@ check_head(const uint8_t *at, size_t size)
     return equal ? NULL : "The counts are corrupt (checksum mismatch) and must be fetched again or recomputed.";
 }
 
-/* Check all of a delta. Returns true and sets an exception if anything is wrong. `packed` must be a bytes
- * object, which no other thread can change meanwhile. */
+/* Fully validate a delta. If it is invalid, set an exception and return true. `packed` must be a bytes
+ * object so that other threads cannot modify it. */
 static bool
 is_refused(PyObject *packed, Delta *delta)
 {
@@ -121,7 +121,7 @@ Table_pack(TableObject *self, PyObject *Py_UNUSED(ignored))
         pack_into(at, &self->table, &packing);
         Py_END_ALLOW_THREADS
         digest = digest_of(at + BODY, packing.size - BODY);
-        if (digest) /* bytes may be written while no other code has the object */
+        if (digest) /* it is safe to modify a bytes object that has not been shared yet */
             memcpy(at + 4, PyBytes_AsString(digest), 16);
         else
             Py_CLEAR(packed);

@@ -1,11 +1,11 @@
-/* Reading and checking deltas (docs/formats.md). The caller has compared the checksum. */
+/* Parse and validate deltas (docs/formats.md). The caller must verify the checksum first. */
 #ifndef FAULTLINE_DELTA_H
 #define FAULTLINE_DELTA_H
 
 #include "scan/utf8_check.h"
 #include "table/key.h"
 
-/* A delta's first bytes: magic and version. */
+/* The magic number and version at the start of every delta. */
 static const uint8_t FORMAT[4] = {'F', 'L', 'D', 2};
 #define HEADER 40
 #define BODY 20
@@ -21,7 +21,7 @@ static inline void
 store(uint8_t *to, uint64_t value, unsigned width)
 {
 #if defined(LITTLE_ENDIAN_MACHINE)
-    switch (width) { /* each a single instruction */
+    switch (width) { /* each case compiles to a single instruction */
     case 1: memcpy(to, &value, 1); return;
     case 2: memcpy(to, &value, 2); return;
     case 4: memcpy(to, &value, 4); return;
@@ -55,8 +55,8 @@ typedef struct {
     uint64_t words, total;
     unsigned count_width, length_width;
     const uint8_t *counts, *lengths, *bytes, *end;
-    uint64_t next;     /* while the delta is added: number of the next word */
-    const uint8_t *at; /* and the address of its bytes */
+    uint64_t next;     /* index of the next word to add */
+    const uint8_t *at; /* address of that word's bytes */
 } Delta;
 
 static inline uint64_t
@@ -87,7 +87,7 @@ sum_columns(const Delta *delta, Sums *sums)
         none |= count == 0;
         over |= count > UINT64_MAX - sum.total;
         sum.total += count;
-        sum.bytes += length; /* fits: less than 2^32 words would be too many bytes */
+        sum.bytes += length; /* cannot overflow with fewer than 2^32 words */
         sum.most = count > sum.most ? count : sum.most;
         sum.longest = length > sum.longest ? length : sum.longest;
     }
@@ -97,8 +97,8 @@ sum_columns(const Delta *delta, Sums *sums)
                   : NULL;
 }
 
-/* Check that words ascend and that each begins with a character's first byte. Returns an error message, or
- * NULL. */
+/* Check that the words are in ascending order and start on character boundaries. Returns an error
+ * message, or NULL on success. */
 static inline const char *
 check_words(const Delta *delta)
 {
@@ -148,7 +148,7 @@ read_header(const uint8_t *at, size_t size, Delta *delta)
     return NULL;
 }
 
-/* Read a delta and check all of it. Returns an error message, or NULL. */
+/* Parse and fully validate a delta. Returns an error message, or NULL on success. */
 static inline const char *
 read_delta(const uint8_t *at, size_t size, Delta *delta)
 {
@@ -160,8 +160,8 @@ read_delta(const uint8_t *at, size_t size, Delta *delta)
     if (sums.bytes != left)
         return sums.bytes > left ? "The delta is truncated. A word extends past the end of the data."
                                  : "The delta has extra bytes after the last word.";
-    /* Check all words as one text: then each is well-formed if none begins within a character, which
-     * check_words() checks. */
+    /* Validate all words as a single string. This is enough because check_words() ensures that no word
+     * starts in the middle of a character. */
     if (well_formed(delta->bytes, delta->end) != delta->end)
         return "A word is not valid UTF-8.";
     if ((wrong = check_words(delta)))

@@ -1,9 +1,9 @@
-/* Adding deltas to a table, and subtracting one.
+/* Add deltas to a table or subtract them from it.
  *
- * The words of a delta are in the order of the table's slots, so adding them passes once over the table.
- * Several deltas are added in rounds: a slice of each, then the next slice of each. So the slots of words
- * that several deltas have are still in the cache. (Radix partitioning, as in joins: Shatdal, Kant and
- * Naughton, Cache Conscious Algorithms for Relational Query Processing, 1994.)
+ * A delta's words are in the same order as the table's slots, so adding them takes a single pass over the
+ * table. Multiple deltas are interleaved in rounds of one slice each, which keeps the slots for their
+ * shared words in the CPU cache. This is radix partitioning, as used for joins (Shatdal, Kant and
+ * Naughton, Cache Conscious Algorithms for Relational Query Processing, 1994).
  */
 #ifndef FAULTLINE_FOLD_H
 #define FAULTLINE_FOLD_H
@@ -11,9 +11,9 @@
 #include "deltas/delta.h"
 #include "table/batch.h"
 
-#define ROUND_WORDS 512u /* a round has at least this many words of the largest delta */
+#define ROUND_WORDS 512u /* approximate number of words per round from the largest delta */
 
-/* Add a delta's words from the next one to number `last`. The caller updates the total. */
+/* Add a delta's words from its current position up to index `last`. The caller updates the total. */
 static inline int
 add_slice(Table *table, Delta *delta, uint64_t last)
 {
@@ -53,8 +53,8 @@ add_deltas(Table *table, Delta *deltas, size_t many)
     for (uint64_t round = 1; round <= rounds; round++) {
         uint64_t begun = table->used;
         for (size_t i = 0; i < many; i++) {
-            /* `all`: the table's words at the end, if each round adds as many new ones as this round. The
-             * table grows early, so that no part of it has more than three quarters of its slots in use. */
+            /* `all` estimates the final number of words by extrapolating from this round. Grow the table
+             * early so that no region of it becomes more than three quarters full. */
             uint64_t last = deltas[i].words * round / rounds;
             uint64_t all = before + (table->used - begun + last - deltas[i].next) * rounds;
             int failed = all / 9 > table->full / 8 ? grow_table(table, more_slots(table, all)) : OK;
@@ -68,17 +68,17 @@ add_deltas(Table *table, Delta *deltas, size_t many)
     return OK;
 }
 
-/* A word whose count would become negative: its count is `have`, and `count` was to be subtracted. */
+/* Describes a failed subtraction, in which `count` exceeded the word's current count, `have`. */
 typedef struct {
     const uint8_t *bytes;
     uint64_t length, have, count;
 } Lack;
 
-/* Subtract a delta's counts. If one would become negative, change nothing and return false. */
+/* Subtract a delta. If any count would become negative, leave the table unchanged and return false. */
 static inline bool
 subtract_delta(Table *table, const Delta *delta, Lack *lack)
 {
-    for (unsigned pass = 0; pass < 2; pass++) { /* pass 0 only compares */
+    for (unsigned pass = 0; pass < 2; pass++) { /* pass 0 is a dry run */
         const uint8_t *bytes = delta->bytes;
         for (uint64_t i = 0; i < delta->words; i++) {
             uint64_t length = length_at(delta, i), count = count_at(delta, i);

@@ -1,9 +1,9 @@
-/* Packing a table's words as a delta (docs/formats.md). The caller adds the checksum.
+/* Serialize a table as a delta (docs/formats.md). The caller adds the checksum.
  *
- * A table's words are in the order of a delta, except within a cluster of occupied slots. So each cluster
- * is sorted in place. Its slots stay occupied and no word moves before its home slot, so lookups still
- * find all words. (Linear probing with ordered tables: Amble and Knuth, Ordered hash tables, 1974; Celis,
- * Robin Hood Hashing, 1986.) A mixed table's words are sorted as rows.
+ * The table is already in delta order except within each cluster of occupied slots, so it is enough to
+ * sort each cluster in place. Lookups still work afterwards, because the same slots stay occupied and no
+ * word moves ahead of its home slot. See Amble and Knuth, Ordered hash tables, 1974, and Celis, Robin
+ * Hood Hashing, 1986. A mixed table (slots.h) is sorted through a separate array of rows instead.
  */
 #ifndef FAULTLINE_PACK_H
 #define FAULTLINE_PACK_H
@@ -11,16 +11,16 @@
 #include "deltas/delta.h"
 #include "deltas/rows.h"
 
-#define LISTED 256u /* words that are listed, and long ones prefetched, before they are written */
+#define LISTED 256u /* number of slots to scan and prefetch before writing their words */
 
 /* The layout of a table's delta. */
 typedef struct {
-    Row *rows; /* a mixed table's words in order; else NULL */
+    Row *rows; /* the sorted words if the table is mixed, otherwise NULL */
     unsigned count_width, length_width;
     size_t size; /* bytes */
 } Packing;
 
-/* True if entry a, which has this hash, comes before entry b in the canonical order. */
+/* True if `a` sorts before `b` in the canonical order. `hash` is the hash of `a`. */
 static inline bool
 is_before(const Table *table, const Entry *a, uint32_t hash, const Entry *b)
 {
@@ -30,11 +30,11 @@ is_before(const Table *table, const Entry *a, uint32_t hash, const Entry *b)
     return compare_words(word_of(table, a), length_of(a), word_of(table, b), length_of(b)) < 0;
 }
 
-/* Sort each cluster of occupied slots. Insertion sort is fast here, as most words are in order. */
+/* Sort each cluster of occupied slots. Insertion sort is fast because most words are already in order. */
 static inline void
 sort_clusters(Table *table)
 {
-    uint32_t last = entry_hash(table, table->entries); /* the hash of the word before */
+    uint32_t last = entry_hash(table, table->entries); /* hash of the previous word */
     for (size_t i = 1; i < all_slots(table); i++) {
         Entry *at = &table->entries[i], entry = *at;
         uint32_t hash = entry_hash(table, &entry);
@@ -51,7 +51,7 @@ sort_clusters(Table *table)
     }
 }
 
-/* Return the rows of a mixed table in the canonical order, or NULL without memory. The caller frees them. */
+/* Return a mixed table's rows in canonical order, or NULL if out of memory. The caller frees them. */
 static inline Row *
 mixed_rows(const Table *table)
 {
@@ -91,13 +91,13 @@ order_words(Table *table, Packing *packing)
     return OK;
 }
 
-/* The addresses at which a delta's next word is written. */
+/* The current write position in each column of a delta. */
 typedef struct {
     uint8_t *count, *length, *bytes;
     const uint8_t *end;
 } Cursor;
 
-/* Write some words. */
+/* Write a batch of words at the cursor. */
 static inline void
 write_words(Cursor *cursor, const Table *table, const Packing *packing, const Entry *const *words,
             size_t many)
@@ -135,7 +135,7 @@ pack_into(uint8_t *at, const Table *table, const Packing *packing)
         const Entry *listed[LISTED];
         size_t many = 0;
         last = all - first < LISTED ? all : first + LISTED;
-        for (size_t i = first; i < last; i++) { /* no branch, as occupied slots are unpredictable */
+        for (size_t i = first; i < last; i++) { /* branchless because occupancy is unpredictable */
             const Entry *entry = packing->rows ? packing->rows[i].entry : &table->entries[i];
             listed[many] = entry;
             many += entry->count != 0;

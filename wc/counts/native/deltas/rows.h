@@ -1,10 +1,10 @@
-/* Rows: references to a table's words that can be sorted, as for the most frequent words. */
+/* Rows are sortable references to a table's words, used for example to find the most frequent ones. */
 #ifndef FAULTLINE_ROWS_H
 #define FAULTLINE_ROWS_H
 
 #include "table/table.h"
 
-/* Rows are ordered by rank, then by the word's bytes; `first` has the first eight. */
+/* Rows are ordered by rank and then by the word's bytes. `first` caches the first eight bytes. */
 typedef struct {
     uint64_t rank, first;
     const uint8_t *bytes;
@@ -16,7 +16,7 @@ row_of(const Table *table, const Entry *entry, uint64_t rank)
 {
     Row row = {rank, 0, word_of(table, entry), entry};
     size_t length = length_of(entry);
-    for (size_t i = 0; i < 8; i++) /* big-endian, so that numbers compare as memcmp() does */
+    for (size_t i = 0; i < 8; i++) /* big-endian, so integer order matches memcmp() order */
         row.first = row.first << 8 | (i < length ? row.bytes[i] : 0);
     return row;
 }
@@ -33,8 +33,8 @@ compare_rows(const void *left, const void *right)
     return compare_words(a->bytes, length_of(a->entry), b->bytes, length_of(b->entry));
 }
 
-/* Return the class of a count. A larger count has the same or a higher class; counts of one class differ by
- * an eighth at most. */
+/* Map a count to a logarithmic bucket. Buckets preserve order, and the counts in one bucket differ by at
+ * most one eighth. */
 static inline unsigned
 class_of(uint64_t count)
 {
@@ -45,8 +45,8 @@ class_of(uint64_t count)
 }
 #define CLASSES (8 * 61 + 8)
 
-/* Return the most frequent words, at least `most` if there are as many, ordered by count, then by their
- * bytes, ascending. Sets `*many` to their number. Returns NULL without memory. The caller frees the rows. */
+/* Return rows that include the top `most` words, in ascending order of count and then bytes, and store
+ * the number of rows in `*many`. Returns NULL if out of memory. The caller frees the rows. */
 static inline Row *
 top_rows(const Table *table, size_t most, size_t *many)
 {

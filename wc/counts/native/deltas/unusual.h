@@ -1,14 +1,14 @@
-/* Words that Unicode's normal form C may change, or that have a byte order mark: Python looks at them again.
+/* Find words that may need NFC normalization or contain a byte order mark, so Python can reprocess them.
  *
- * The search runs over a packed delta, where all words are one text: in a table they are scattered.
+ * The search uses a packed delta because its words are contiguous, unlike those in a table.
  */
 #ifndef FAULTLINE_UNUSUAL_H
 #define FAULTLINE_UNUSUAL_H
 
 #include "deltas/delta.h"
 
-/* Return true if a character may change, from its UTF-8. False for the letters of Latin, Greek, Cyrillic, Chinese,
- * Japanese and Korean text, and for punctuation. */
+/* Return true if normalization may affect this UTF-8 character. Common Latin, Greek, Cyrillic, Chinese,
+ * Japanese and Korean letters are ruled out, as is punctuation. */
 static inline bool
 may_change(const uint8_t *at)
 {
@@ -33,7 +33,7 @@ may_change(const uint8_t *at)
     }
 }
 
-/* Return the first character of well-formed UTF-8 that may change, or the end. */
+/* Find the first character that normalization may affect, or return `end`. The input must be valid UTF-8. */
 static inline const uint8_t *
 next_unusual(const uint8_t *at, const uint8_t *end)
 {
@@ -44,7 +44,7 @@ next_unusual(const uint8_t *at, const uint8_t *end)
     return end;
 }
 
-/* Append such words of a delta to `out`, each with a newline behind it. */
+/* Append the words that need reprocessing to `out`, each followed by a newline. */
 static inline int
 write_unusual(const Delta *delta, uint8_t **out, size_t *room, size_t *size)
 {

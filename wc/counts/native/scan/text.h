@@ -1,11 +1,11 @@
-/* Counting the words of a stream of text.
+/* Count the words in a stream of text.
  *
- * A stream comes in pieces, which are copied into a buffer. So a word that was cut between pieces is whole
- * when it is hashed, and reading up to PAD bytes behind the text stays within our memory. In each window of
- * text, first all word edges are found; then its words are counted in batches.
+ * Incoming chunks are copied into a buffer. This rejoins words that span chunks and makes it safe to read
+ * up to PAD bytes past the end of the text. The buffer is processed one window at a time, by finding all
+ * word boundaries and then counting the words in batches.
  *
- * Without a `wide` table, the words between white space are counted. With one, runs are counted
- * (word_edges.h): ASCII runs as words, all others unchanged in the wide table.
+ * By default, words are separated by whitespace. If a `wide` table is given, runs are counted instead
+ * (word_edges.h). ASCII runs count as words, and all other runs go into the wide table.
  */
 #ifndef FAULTLINE_TEXT_H
 #define FAULTLINE_TEXT_H
@@ -13,9 +13,9 @@
 #include "scan/word_edges.h"
 #include "table/batch.h"
 
-#define PAD 64          /* readable bytes behind the text */
-#define STEP (1u << 16) /* bytes that are copied into the buffer at once */
-#define LONGEST_WORD (4u << 20) /* bytes; the same as in wc/text/word_limit.py */
+#define PAD 64          /* readable bytes past the end of the text */
+#define STEP (1u << 16) /* bytes copied into the buffer at a time */
+#define LONGEST_WORD (4u << 20) /* in bytes; must match wc/text/word_limit.py */
 
 /* Count the words [edges[0], edges[1]), [edges[2], edges[3]), ... of `text`. */
 static inline int
@@ -37,7 +37,7 @@ count_words(Table *table, const uint8_t *text, const uint16_t *edges, size_t wor
     return OK;
 }
 
-/* True if a word is ASCII. It has at least one byte, and eight bytes behind it are readable. */
+/* True if a word is pure ASCII. The word must be non-empty and followed by eight readable bytes. */
 static inline bool
 is_ascii(const uint8_t *bytes, size_t length)
 {
@@ -47,7 +47,7 @@ is_ascii(const uint8_t *bytes, size_t length)
     return !(little8(bytes) << (64 - 8 * length) & HIGH_BITS);
 }
 
-/* Count runs as count_words() does, those that are not ASCII in `wide`. Overwrites `edges`. */
+/* Like count_words(), but put non-ASCII runs in `wide`. Overwrites `edges`. */
 static inline int
 count_mixed(Table *table, Table *wide, const uint8_t *text, uint16_t *edges, size_t words)
 {
@@ -65,14 +65,14 @@ count_mixed(Table *table, Table *wide, const uint8_t *text, uint16_t *edges, siz
     return failed ? failed : count_words(wide, text, others, many);
 }
 
-/* True if this word is too long. A run that is not ASCII may have any length: it is not a word yet. */
+/* True if a word is too long. Non-ASCII runs are exempt because they have not been split into words yet. */
 static inline bool
 is_too_long(const Table *wide, const uint8_t *bytes, size_t length)
 {
     return length > LONGEST_WORD && (!wide || is_ascii(bytes, length));
 }
 
-/* Count one word of any length. PAD bytes behind it are readable. */
+/* Count one word of any length. It must be followed by PAD readable bytes. */
 static inline int
 count_word(Table *table, Table *wide, const uint8_t *bytes, size_t length)
 {
@@ -89,8 +89,8 @@ count_word(Table *table, Table *wide, const uint8_t *bytes, size_t length)
     return add_at(to, &word, 1);
 }
 
-/* Count the words in [scanned, valid) of the table's buffer; [start, scanned) is the beginning of an open
- * word, or empty. */
+/* Count the words in the buffer range [scanned, valid). The range [start, scanned) holds the unfinished
+ * word from the previous scan, if any. */
 ALWAYS_INLINE int
 scan(Table *table, Table *wide)
 {
@@ -101,7 +101,7 @@ scan(Table *table, Table *wide)
         uint8_t *text = table->buffer + at;
         size_t first = carry.open, found = find_edges(text, length, wide, &carry, edges);
         int failed = OK;
-        if (first && found) /* the open word ends */
+        if (first && found) /* the unfinished word ends in this window */
             failed = count_word(table, wide, table->buffer + table->start, at + edges[0] - table->start);
         first = found ? first : 0;
         if (!failed)
@@ -119,7 +119,7 @@ scan(Table *table, Table *wide)
     return OK;
 }
 
-/* Append `some` bytes to the buffer, and count the words that they complete. */
+/* Append `some` bytes to the buffer and count any words that are now complete. */
 static inline int
 feed_step(Table *table, Table *wide, const uint8_t *piece, size_t some)
 {
@@ -151,8 +151,7 @@ feed_step(Table *table, Table *wide, const uint8_t *piece, size_t some)
     return failed;
 }
 
-/* Feed a piece of text, of any size. After BAD_TEXT, `valid` is the position at which the buffer is not
- * UTF-8. */
+/* Feed a chunk of text of any size. On BAD_TEXT, `valid` is the buffer offset of the invalid UTF-8. */
 static inline int
 feed(Table *table, Table *wide, const uint8_t *piece, size_t length)
 {
@@ -165,7 +164,7 @@ feed(Table *table, Table *wide, const uint8_t *piece, size_t length)
     return OK;
 }
 
-/* End the stream, and count the word that was open. BAD_TEXT: see feed(). */
+/* Finish the stream and count its last word. BAD_TEXT is reported as in feed(). */
 static inline int
 finish(Table *table, Table *wide)
 {

@@ -1,4 +1,4 @@
-/* The UTF-8 check, and the white space characters. */
+/* UTF-8 validation and whitespace detection. */
 #ifndef FAULTLINE_UTF8_CHECK_H
 #define FAULTLINE_UTF8_CHECK_H
 
@@ -6,7 +6,7 @@
 
 #define HIGH_BITS 0x8080808080808080u
 
-/* Return the address of the first byte of 0x80 or more, or the end. */
+/* Return a pointer to the first non-ASCII byte, or `end` if there is none. */
 static inline const uint8_t *
 skip_ascii(const uint8_t *at, const uint8_t *end)
 {
@@ -30,8 +30,8 @@ continues(uint8_t byte)
     return (byte & 0xC0) == 0x80;
 }
 
-/* Return the length of the well-formed character of two to four bytes with which four bytes begin; 0 if none.
- * (The Unicode Standard, table 3-7.) */
+/* Return the length of the multibyte character at `at`, or 0 if it is ill-formed (The Unicode Standard,
+ * table 3-7). Four bytes must be readable. */
 static inline unsigned
 wide_bytes(const uint8_t *at)
 {
@@ -47,11 +47,11 @@ wide_bytes(const uint8_t *at)
     return (lead > 0xF0 || second >= 0x90) && (lead < 0xF4 || second < 0x90) ? 4 : 0;
 }
 
-/* The same for the bytes [at, end), which may be fewer than four, but at least one. */
+/* Like wide_bytes(), but never reads past `end`. The range must not be empty. */
 static inline unsigned
 character_bytes(const uint8_t *at, const uint8_t *end)
 {
-    uint8_t four[4] = {0}; /* zeros are no continuation bytes */
+    uint8_t four[4] = {0}; /* zero is never a continuation byte */
     if (LIKELY(end - at >= 4))
         return wide_bytes(at);
     memcpy(four, at, (size_t)(end - at));
@@ -63,7 +63,7 @@ static inline const uint8_t *
 well_formed(const uint8_t *at, const uint8_t *end)
 {
     while ((at = skip_ascii(at, end)) < end)
-        do { /* a character that is not ASCII is likely to be followed by another */
+        do { /* non-ASCII characters tend to come in runs */
             unsigned bytes = character_bytes(at, end);
             if (!bytes)
                 return at;
@@ -72,7 +72,7 @@ well_formed(const uint8_t *at, const uint8_t *end)
     return at;
 }
 
-/* True if the bytes [at, end) are the beginning of a character, cut by the end; also if there are none. */
+/* True if [at, end) is empty or is the start of a truncated character. */
 static inline bool
 is_cut(const uint8_t *at, const uint8_t *end)
 {
@@ -91,14 +91,14 @@ is_ascii_space(uint8_t byte)
     return (uint8_t)(byte - 0x09) <= 4 || (uint8_t)(byte - 0x1C) <= 4;
 }
 
-/* True if a white space character may begin with this byte of 0x80 or more. */
+/* True if this byte can start a multibyte whitespace character. */
 static inline bool
 may_be_wide_space(uint8_t lead)
 {
     return lead == 0xC2 || (uint8_t)(lead - 0xE1) <= 2;
 }
 
-/* Return the length of the white space character that begins with this byte of 0x80 or more; 0 if none. */
+/* Return the length of the multibyte whitespace character at `at`, or 0 if there is none. */
 static inline unsigned
 wide_space(const uint8_t *at)
 {

@@ -1,23 +1,24 @@
-/* Word edges: the offsets in a window of text at which a word begins or ends, alternately.
+/* Find word edges, the alternating start and end offsets of the words in a window of text.
  *
- * A word is either the text between white space (str.split()), or a *run*: ASCII letters, which are
- * lower-cased, and bytes of wider characters. The caller decides which characters of a run are letters.
+ * Words are either separated by whitespace, as in str.split(), or found as *runs*. A run is a sequence of
+ * ASCII letters, which are lowercased, and non-ASCII characters. The caller decides which of those
+ * characters are letters.
  */
 #ifndef FAULTLINE_WORD_EDGES_H
 #define FAULTLINE_WORD_EDGES_H
 
 #include "scan/utf8_check.h"
 
-#define WINDOW 4096u /* bytes of a window: its edges are found before its words are counted */
+#define WINDOW 4096u /* bytes to scan for edges before counting the words */
 
 /* The state that is carried from one window to the next. */
 typedef struct {
-    bool open;      /* a word is open where the window ends */
-    bool wide;      /* the window has bytes of 0x80 or more; for runs only */
-    uint64_t white; /* bits of the next bytes that end a white space character begun before */
+    bool open;      /* the window ends in the middle of a word */
+    bool wide;      /* the window contains non-ASCII bytes (only set for runs) */
+    uint64_t white; /* mask of whitespace bytes that spill into the next block */
 } Carry;
 
-/* Two bit masks over 64 bytes: ASCII white space, and bytes that may begin a wider white space. */
+/* Compute two bit masks for 64 bytes: ASCII whitespace, and possible lead bytes of multibyte whitespace. */
 static inline void
 classify(const uint8_t *at, uint64_t *space, uint64_t *wide)
 {
@@ -52,7 +53,7 @@ classify(const uint8_t *at, uint64_t *space, uint64_t *wide)
 #endif
 }
 
-/* Return a bit mask of the bytes that are not white space, among 64; only the first `length` matter. */
+/* Return a mask of the non-whitespace bytes in a 64-byte block. Only the first `length` bits are valid. */
 static inline uint64_t
 not_white(const uint8_t *at, size_t length, Carry *carry)
 {
@@ -60,18 +61,18 @@ not_white(const uint8_t *at, size_t length, Carry *carry)
     classify(at, &space, &wide);
     space |= carry->white;
     carry->white = 0;
-    if (length < 64) /* ignore what follows the end */
+    if (length < 64) /* ignore bytes past the end */
         wide &= ((uint64_t)1 << length) - 1;
     for (; wide; wide &= wide - 1) {
         unsigned i = LOWEST_BIT(wide), bytes = wide_space(at + i);
         uint64_t mark = ((uint64_t)1 << bytes) - 1;
         space |= mark << i;
-        carry->white = mark >> 1 >> (63 - i); /* not 0 only for the last character */
+        carry->white = mark >> 1 >> (63 - i); /* only the last character can spill over */
     }
     return ~space;
 }
 
-/* Return a bit mask of the bytes that belong to runs, among 64. Lower-cases the ASCII letters. */
+/* Return a mask of the bytes in a 64-byte block that belong to runs, and lowercase its ASCII letters. */
 static inline uint64_t
 of_runs(uint8_t *at, Carry *carry)
 {
@@ -99,8 +100,8 @@ of_runs(uint8_t *at, Carry *carry)
     return letters | high;
 }
 
-/* Write the offset of each set bit, plus `at`, and return how many bits are set. Writes up to 7 offsets
- * too many, so that no branch depends on the exact number. */
+/* Write the position of each set bit, offset by `at`, and return the number of set bits. Up to 7 extra
+ * values are written to avoid branching on the exact number. */
 static inline size_t
 put_edges(uint16_t *edges, size_t at, uint64_t changes)
 {
@@ -113,8 +114,8 @@ put_edges(uint16_t *edges, size_t at, uint64_t changes)
     return many;
 }
 
-/* Write the word edges of `length` bytes, at most WINDOW, and return their number. Reads in steps of 64
- * bytes, so up to 63 bytes behind the window. */
+/* Write the word edges in `length` bytes (at most WINDOW) and return how many were found. Text is read in
+ * 64-byte blocks, so this may read up to 63 bytes past the window. */
 ALWAYS_INLINE size_t
 find_edges(uint8_t *text, size_t length, bool runs, Carry *carry, uint16_t *edges)
 {

@@ -1,15 +1,15 @@
-/* Looking up words in batches. Each step is done for all words of a batch before the next step. Meanwhile
- * the memory that the next step reads is prefetched.
+/* Batched word lookups. Each step runs over the whole batch and prefetches the memory for the next step.
  *
- * Most words are found in their home slots. The exceptions are unpredictable, so the code sorts words into
- * lists without a branch: it writes each word to all lists, and only the right one's length grows.
+ * Most words are found in their home slots, but the misses are unpredictable. To avoid branching, each
+ * word is written to every list, and only the correct list's length is incremented.
  */
 #ifndef FAULTLINE_BATCH_H
 #define FAULTLINE_BATCH_H
 
 #include "table/table.h"
 
-/* At most BATCH words: short ones by value, long ("far") ones by address, each with the count to add. */
+/* Up to BATCH words and the counts to add. Short words are held by value and long ("far") words by
+ * address. */
 typedef struct {
     Key keys[BATCH];
     const uint8_t *far[BATCH];
@@ -18,7 +18,7 @@ typedef struct {
     size_t near, many_far;
 } Batch;
 
-/* Put a word into a batch. `readable`: see short_key(). */
+/* Add a word to a batch. See short_key() for `readable`. */
 static inline void
 put_word(Batch *batch, const uint8_t *bytes, size_t length, bool readable)
 {
@@ -37,7 +37,7 @@ put_counted(Batch *batch, const uint8_t *bytes, size_t length, bool readable, ui
     put_word(batch, bytes, length, readable);
 }
 
-/* Prefetch a home slot and the next ones: most words outside their home slot are in the next. */
+/* Prefetch a home slot and its successors, because displaced words are usually in the next slot. */
 static inline void
 fetch_home(const Table *table, size_t home)
 {
@@ -45,8 +45,8 @@ fetch_home(const Table *table, size_t home)
     PREFETCH((const uint8_t *)&table->entries[home] + 63);
 }
 
-/* Add a batch to a table that has room for it. `once`: each word counts 1, and the batch has no counts.
- * The caller updates the total. */
+/* Add a batch to a table, which must have room for it. If `once` is true, the batch's counts are ignored
+ * and each word counts as 1. The caller updates the total. */
 static inline int
 add_batch(Table *table, const Batch *batch, bool once)
 {
@@ -74,7 +74,7 @@ add_batch(Table *table, const Batch *batch, bool once)
     }
     for (size_t i = 0; i < batch->many_far; i++) {
         const Entry *entry = &entries[home_of(table, far[i].hash)];
-        if (is_far(entry)) /* the word will be compared with its bytes */
+        if (is_far(entry)) /* these bytes will be needed for the comparison */
             PREFETCH(far_bytes(table, entry));
     }
     table->live += back;

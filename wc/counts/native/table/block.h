@@ -1,11 +1,12 @@
-/* The memory of a table's slots: zeros, and room to grow in place. */
+/* Allocate zeroed memory for a table's slots, with room to grow in place. */
 #ifndef FAULTLINE_BLOCK_H
 #define FAULTLINE_BLOCK_H
 
 #include "base.h"
 
-/* A block of at least MAPPED bytes is mapped with RESERVED times its address space, which takes memory only
- * when it is written. So a table grows in place, without a copy, and the system clears each page once. */
+/* Blocks of MAPPED bytes or more are mapped with RESERVED times as much address space as they need. Pages
+ * use no memory until they are written, so a table can grow without copying and each page is zeroed only
+ * once. */
 #define MAPPED ((size_t)4 << 20)
 #define RESERVED 64u
 
@@ -15,7 +16,7 @@ typedef struct {
     bool mapped;
 } Block;
 
-/* Make a zeroed block of at least this size. `bytes` is NULL without memory. */
+/* Allocate a zeroed block of at least `size` bytes. The `bytes` field is NULL if out of memory. */
 static inline Block
 new_block(size_t size)
 {
@@ -25,7 +26,7 @@ new_block(size_t size)
                            MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
         if (bytes != MAP_FAILED) {
 #if defined(MADV_HUGEPAGE)
-            /* A table is read at random, so huge pages save address translations. */
+            /* Table access is random, so huge pages reduce TLB misses. */
             (void)madvise(bytes, RESERVED * size, MADV_HUGEPAGE);
 #endif
             return (Block){bytes, RESERVED * size, true};

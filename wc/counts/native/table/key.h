@@ -1,7 +1,7 @@
-/* A word's key, by which it is compared, and its hash, which orders words (docs/formats.md).
+/* Keys for comparing words, and hashes for ordering them (docs/formats.md).
  *
- * Most words have at most 15 bytes. With their length these make two numbers of 64 bits, which are
- * hashed and compared without a branch on the length.
+ * Most words are at most 15 bytes long. Such a word and its length fit in two 64-bit integers, which can
+ * be hashed and compared without branching on the length.
  */
 #ifndef FAULTLINE_KEY_H
 #define FAULTLINE_KEY_H
@@ -11,15 +11,15 @@
 #define INLINE_BYTES 15
 #define FAR_TAG 255u
 
-/* The last byte is a tag: 0 for no word, the length plus one for a short word, FAR_TAG for a longer one,
- * whose bytes are in the table's arena. */
+/* The last byte is a tag. It is 0 for an empty slot, the length plus one for a short word, or FAR_TAG for
+ * a long word stored in the table's arena. */
 typedef union {
     uint64_t half[2];
-    uint8_t bytes[INLINE_BYTES + 1]; /* a short word's, zeros, its tag */
+    uint8_t bytes[INLINE_BYTES + 1]; /* a short word, zero padding and the tag */
     struct {
         uint32_t hash;
         uint32_t length;
-        uint32_t low; /* of the offset in the arena */
+        uint32_t low; /* low bits of the arena offset */
         uint16_t high;
         uint8_t unused;
         uint8_t tag;
@@ -29,20 +29,20 @@ typedef union {
 #define K0 0x9E3779B97F4A7C15u
 #define K1 0xD1B54A32D192ED03u
 
-/* The seed of the hash that orders a delta's words. Mixed tables use random seeds against crafted words. */
+/* The hash seed that defines word order in deltas. Mixed tables use random seeds to resist hash flooding. */
 static const uint64_t CANONICAL[2] = {K1, K0};
 
-/* The bits of a hash that are used. The fuzzers use few bits of the canonical hash, so that words collide. */
+/* Selects the hash bits to use. The fuzzers narrow this mask for the canonical hash to force collisions. */
 #define HASH_MASK(seed) ((void)(seed), UINT32_MAX)
 
-/* Return the key of a short word; the result for a longer one is not used. `readable`: sixteen bytes from
- * `bytes` on may be read. */
+/* Return the key for a short word. The result is meaningless for long words. `readable` indicates that it
+ * is safe to read 16 bytes starting at `bytes`. */
 static inline Key
 short_key(const uint8_t *bytes, size_t length, bool readable)
 {
     Key key;
 #if defined(LITTLE_ENDIAN_MACHINE)
-    /* Masks of a word's bits in its first eight bytes, and in the next seven, by its length. */
+    /* Masks for the first eight and next seven bytes of a word, indexed by its length. */
 #define BITS(bytes) ((bytes) >= 8 ? ~(uint64_t)0 : ((uint64_t)1 << 8 * ((bytes) & 7)) - 1)
 #define ROW(length) {BITS(length), (length) > 8 ? BITS((length)-8) : 0}
     static const uint64_t MASKS[INLINE_BYTES + 1][2] = {
@@ -78,7 +78,7 @@ long_hash(const uint64_t *seed, const uint8_t *bytes, size_t length)
 {
     const uint8_t *last = bytes + length - 16;
     uint64_t state = seed[0] ^ length;
-    do { /* once for a word of up to 32 bytes */
+    do { /* runs only once for words of up to 32 bytes */
         state = mix(little8(bytes) ^ K0 ^ state, little8(bytes + 8) ^ seed[1]);
         bytes += 16;
     } while (bytes < last);
@@ -86,7 +86,7 @@ long_hash(const uint64_t *seed, const uint8_t *bytes, size_t length)
     return (uint32_t)(state >> 32) & HASH_MASK(seed);
 }
 
-/* Return the hash of a word. `readable`: see short_key(). */
+/* Return the hash of a word. See short_key() for `readable`. */
 static inline uint32_t
 hash_of(const uint64_t *seed, const uint8_t *bytes, size_t length, bool readable)
 {
@@ -109,7 +109,7 @@ same_long(const uint8_t *a, const uint8_t *b, size_t length)
     return memcmp(a, b, length) == 0;
 }
 
-/* Compare two words by their bytes; the result is as memcmp()'s. */
+/* Compare two words byte by byte, like memcmp(). */
 static inline int
 compare_words(const uint8_t *a, size_t a_length, const uint8_t *b, size_t b_length)
 {

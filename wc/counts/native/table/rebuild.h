@@ -1,16 +1,16 @@
-/* Rebuilding the hash table: to grow it, or to mix it (slots.h). */
+/* Rebuild the hash table with more slots or with a random seed (see slots.h). */
 #ifndef FAULTLINE_REBUILD_H
 #define FAULTLINE_REBUILD_H
 
 #include "table/slots.h"
 
 #define FEW_SLOTS 1024u
-/* From this size on a table grows by half, not to twice its size, to save memory. */
+/* To save memory, tables of this size or larger grow by 50% instead of doubling. */
 #define LARGE_SLOTS ((size_t)1 << 18)
-#define FARTHEST_MEAN 32u /* slots from home, mean of all words; about 1 by chance in a table two thirds full */
-#define FREQUENT 4u /* the least count of a word that gets its home slot first */
+#define FARTHEST_MEAN 32u /* limit on the mean probe distance, normally about 1 when two thirds full */
+#define FREQUENT 4u /* words with at least this count get priority for their home slots */
 
-/* Return the next table size, in slots, with room for this many words; 0 if that is too large. */
+/* Return the next table size, in slots, that can hold this many words, or 0 if it would be too large. */
 static inline size_t
 more_slots(const Table *table, size_t words)
 {
@@ -21,7 +21,7 @@ more_slots(const Table *table, size_t words)
     return slots > UINT32_MAX ? 0 : slots;
 }
 
-/* True if words are so far from home that somebody must have crafted them. */
+/* True if probe distances are so long that the words must have been crafted to collide. */
 static inline bool
 is_crowded(const Table *table)
 {
@@ -41,14 +41,14 @@ put_entry(Table *table, const Entry *entry)
     table->used++;
 }
 
-/* Put the words of at most BATCH slots into free slots. Frequent words come first, so most of them get their
- * home slots. `seed`: that of the words' present hashes. */
+/* Reinsert the words from up to BATCH slots. Frequent words go first, so most of them get their home
+ * slots. `seed` is the seed that the words were last hashed with. */
 static inline void
 put_words(Table *table, const Entry *slots, size_t many, const uint64_t *seed)
 {
     Entry words[BATCH];
     size_t front = 0, back = BATCH;
-    for (size_t i = 0; i < many; i++) { /* no branch, as occupied slots are unpredictable */
+    for (size_t i = 0; i < many; i++) { /* branchless because occupancy is unpredictable */
         Entry entry = slots[i];
         bool is_frequent = entry.count >= FREQUENT;
         words[front] = words[back - 1] = entry;
@@ -74,11 +74,11 @@ use_empty_slots(Table *table, size_t slots)
     table->far_off = false;
 }
 
-#define HEAD (4 * FARTHEST) /* the first slots, whose words are moved last, together */
+#define HEAD (4 * FARTHEST) /* number of leading slots that are moved together at the end */
 
-/* Grow within the block. Words move from the last slot to the first. A word's new home slot has at least one
- * and a half times the number of its old one, so it is behind all slots that are not moved yet, except in the
- * head. Behind any new home slot there are no more words than before, so the spare slots suffice. */
+/* Grow the table in place, working backward from the last slot. A word's new home index is at least 1.5
+ * times its old one, so it never lands among the unmoved slots, except within the first HEAD slots. The
+ * number of words after its home slot does not increase, so there are still enough spare slots. */
 static inline void
 stretch_table(Table *table, size_t slots)
 {
@@ -98,8 +98,8 @@ stretch_table(Table *table, size_t slots)
         put_words(table, head + i, rest - i < BATCH ? rest - i : BATCH, table->seed);
 }
 
-/* Move all words to another block with this many slots. A table that would be crowded is mixed. If it is
- * crowded by chance even then, it gets another seed and more slots. */
+/* Move all words to a new block with this many slots. If the table would be crowded, switch to a random
+ * seed. If it happens to be crowded even then, retry with another seed and more slots. */
 static inline int
 move_table(Table *table, size_t slots)
 {
@@ -110,7 +110,7 @@ move_table(Table *table, size_t slots)
             return TOO_LARGE;
         if (crowded) {
             fresh.random = mix(fresh.random ^ K0, K1);
-            fresh.seed[0] = fresh.random & ~(uint64_t)1; /* even, so it is not the canonical one */
+            fresh.seed[0] = fresh.random & ~(uint64_t)1; /* even, so it cannot equal the canonical seed */
             fresh.seed[1] = mix(fresh.random ^ K1, K0);
         }
         fresh.block = new_block((slots + SPARE) * sizeof(Entry));
@@ -131,7 +131,8 @@ move_table(Table *table, size_t slots)
     return OK;
 }
 
-/* Grow to this many slots, or rebuild a crowded table with the same number. 0 slots: TOO_LARGE. */
+/* Grow to this many slots, or rebuild a crowded table at the same size. Returns TOO_LARGE if `slots` is
+ * 0. */
 static inline int
 grow_table(Table *table, size_t slots)
 {

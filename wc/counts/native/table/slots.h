@@ -1,13 +1,13 @@
-/* The slots of the hash table: words (well-formed UTF-8) and their counts.
+/* The hash table's slots, which hold words (valid UTF-8) and their counts.
  *
- * Open addressing with linear probing. Keys and counts are in the slots themselves, so most lookups
- * read one address, which follows from the hash and can be prefetched. A word's home slot grows with
- * its hash, and probing does not wrap around: behind the last home slot are some spare ones. So the words
- * of a table are in the order of their hashes, except within a cluster of occupied slots.
+ * The table uses open addressing with linear probing. Keys and counts are stored inline, so most lookups
+ * read a single address that can be prefetched once the hash is known. Home slots increase with the hash,
+ * and probing runs into spare slots at the end instead of wrapping around. As a result, words are in hash
+ * order except within a cluster of occupied slots.
  *
- * The hash is the canonical one, which orders deltas. Anybody can craft words that share one. If words are
- * so far from home that they must be crafted, the table becomes *mixed* (rebuild.h): its hash gets a random
- * seed, and its words are in no order.
+ * By default the table uses the canonical hash that orders deltas, for which collisions are easy to
+ * craft. If probe distances grow too long to be accidental, the table becomes *mixed* (rebuild.h). It
+ * switches to a random seed, and its words are no longer in delta order.
  */
 #ifndef FAULTLINE_SLOTS_H
 #define FAULTLINE_SLOTS_H
@@ -15,38 +15,38 @@
 #include "table/block.h"
 #include "table/key.h"
 
-#define BATCH 64u /* words that are added between two checks of the table's size and distances */
+#define BATCH 64u /* number of words added between checks of the load and probe distances */
 
-/* A distance from home, in slots, that no word has by chance. At most two thirds of the table's slots are in
- * use, and at most three quarters in any part of it. There the probability of a cluster of k slots falls as
- * (3/4 * e^(1/4))^k = 0.963^k, so for k = 1024 it is below 10^-7 even among 2^32 words. */
+/* A probe distance, in slots, that is too long to occur by chance. The table is at most two thirds full
+ * overall and three quarters full in any region. At that load, the probability of a cluster of k slots
+ * falls as (3/4 * e^(1/4))^k = 0.963^k, so for k = 1024 it is below 10^-7 even with 2^32 words. */
 #define FARTHEST 1024u
 
-/* Before a batch all words are within FARTHEST of home. Each word of the batch can occupy at most one more
- * slot at the end. One last slot is always free, which ends a search. */
+/* Before a batch, every word is within FARTHEST slots of its home. Each word in the batch can take at
+ * most one more slot at the end. The final slot is always empty so that every search terminates. */
 #define SPARE (FARTHEST + BATCH + 1)
 
-/* A slot, 24 bytes. A word with count 0 was subtracted; it keeps its slot. */
+/* A 24-byte slot. A word keeps its slot even after its count has been reduced to 0. */
 typedef struct {
     Key key;
     uint64_t count;
 } Entry;
 
 typedef struct {
-    uint64_t seed[2];  /* of the hash: CANONICAL, or random in a mixed table */
+    uint64_t seed[2];  /* the hash seed: CANONICAL, or random in a mixed table */
     uint64_t random;   /* source of the next seed */
     Entry *entries;
-    size_t slots, room; /* number of home slots, and its maximum so far. SPARE more slots follow */
-    Block block;        /* the memory of the slots */
-    size_t used, full;  /* slots with a word, and their maximum, after which the table grows */
+    size_t slots, room; /* current and peak number of home slots, not counting SPARE */
+    Block block;        /* backing memory for the slots */
+    size_t used, full;  /* number of occupied slots, and the threshold for growing */
     size_t live;        /* words with a count above 0 */
     uint64_t total;     /* the sum of all counts */
     uint64_t distance;  /* the sum of the words' distances from home */
     bool far_off;       /* a word is more than FARTHEST slots from home */
     uint8_t *arena;     /* the bytes of long words */
     size_t arena_used, arena_room;
-    /* [start, end) of the buffer is still needed; up to `valid` it is well-formed UTF-8, up to
-     * `scanned` its words were found */
+    /* The buffer range [start, end) is still needed. It has been validated as UTF-8 up to `valid` and
+     * searched for words up to `scanned`. */
     uint8_t *buffer;
     size_t start, scanned, valid, end, buffer_room;
     uint64_t offset; /* stream offset of the buffer's first byte */
@@ -100,14 +100,14 @@ home_of(const Table *table, uint32_t hash)
     return (size_t)((uint64_t)hash * table->slots >> 32);
 }
 
-/* Return the number of slots, with the spare ones. */
+/* Return the number of slots, including spares. */
 static inline size_t
 all_slots(const Table *table)
 {
     return table->slots + SPARE;
 }
 
-/* True if an entry has this key, which must be that of a short word or of a free slot. */
+/* True if an entry matches the key. Only valid for short words and empty slots. */
 static inline bool
 same_key(const Entry *entry, const Key *key)
 {
@@ -131,7 +131,7 @@ long_word(const Table *table, const uint8_t *bytes, size_t length)
     return word;
 }
 
-/* Return a word to look up. `readable`: see short_key(). */
+/* Prepare a word for lookup. See short_key() for `readable`. */
 static inline Word
 word_at(const Table *table, const uint8_t *bytes, size_t length, bool readable)
 {

@@ -6,7 +6,7 @@
 
 #define KEPT_BYTES ((size_t)16 << 20) /* maximum memory that an emptied table keeps */
 
-/* Make a zeroed table ready for use. `random` is for the seeds of a mixed table. */
+/* Initialize a zeroed table. `random` is used to derive seeds if the table becomes mixed. */
 static inline int
 begin_table(Table *table, uint64_t random)
 {
@@ -38,7 +38,7 @@ insert(Table *table, Entry *entry, const Word *word, uint64_t count)
     return OK;
 }
 
-/* Return the entry of a word, or the free slot for it. */
+/* Return a word's entry, or the empty slot where it belongs. */
 static inline Entry *
 find(const Table *table, const Word *word)
 {
@@ -48,7 +48,7 @@ find(const Table *table, const Word *word)
     return entry;
 }
 
-/* Add to a word's count. The caller has reserved room for the word, and updates the total. */
+/* Add to a word's count. The caller must reserve room first and update the total. */
 static inline int
 add_at(Table *table, const Word *word, uint64_t count)
 {
@@ -64,7 +64,7 @@ add_at(Table *table, const Word *word, uint64_t count)
     return insert(table, entry, word, count);
 }
 
-/* Make room for this many more words. This may change the table's seed, so hash words only after it. */
+/* Make room for `more` additional words. This may change the seed, so call it before hashing them. */
 static inline int
 reserve_words(Table *table, size_t more)
 {
@@ -89,8 +89,8 @@ free_table(Table *table)
     free(table->buffer);
 }
 
-/* Remove all words. A small table keeps its memory for the next text, as growing again would take longer
- * than counting many a text. */
+/* Remove all words. Small tables keep their memory for reuse, because growing again often takes longer
+ * than the counting itself. */
 static inline int
 empty_table(Table *table)
 {
@@ -105,8 +105,8 @@ empty_table(Table *table)
     }
     memset(table->entries, 0, all_slots(table) * sizeof(Entry));
     memcpy(table->seed, CANONICAL, sizeof CANONICAL);
-    /* Use fewer slots if most were unused: the next clearing must not take longer than counting a text like
-     * this one. */
+    /* Shrink if most slots were unused, so that clearing the table does not take longer than counting a
+     * similar input. */
     size_t needed = 2 * table->used < FEW_SLOTS ? FEW_SLOTS : 2 * table->used;
     use_empty_slots(table, needed < table->slots ? needed : table->slots);
     table->arena_used = table->live = 0;
