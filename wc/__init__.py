@@ -1,1 +1,1 @@
-"""The distributed word count. It runs on the hosts, and knows Redis but nothing of provisioning."""
+"""The distributed word count. It runs on the hosts and is independent of provisioning."""

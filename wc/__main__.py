@@ -1,4 +1,4 @@
-"""`python -m wc COMMAND ...` (wc/cli/main.py): the host's fork server runs it, or this process."""
+"""Entry point for `python -m wc`. Commands run in the host's fork server if it is available."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def main(arguments: list[str]) -> int:
         return 1
     code = fork_client.run(arguments)
     if code is None:
-        # Importing this takes longer than most commands.
+        # This import takes longer than most commands, so defer it until it is needed.
         from wc.cli.main import main as run_here  # noqa: PLC0415
 
         code = run_here(arguments)

@@ -1,1 +1,1 @@
-"""`python -m wc`: the commands through which the controller drives jobs. Runs on hosts."""
+"""The `python -m wc` commands, which the controller runs on hosts to manage jobs."""

@@ -1,4 +1,4 @@
-"""Output and exit codes of the programs that bring a host's Redis into service."""
+"""Output and exit code handling shared by the Redis and Raft admin programs."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ from wc.core.config import Config
 
 
 def run_admin_action(path: Path, action: Callable[[Config], dict[str, Any]]) -> int:
-    """Run ``action`` with the configuration at ``path``, and print its answer as a JSON object.
+    """Run ``action`` with the configuration at ``path``, print its result and return an exit code.
 
-    Return the exit code: 0 done; 1 a Redis does not answer, or refuses; 2 bad configuration. The
-    reason goes to standard error."""
+    The result is printed as JSON, and errors go to standard error. The exit code is 0 on success, 1
+    if Redis is unreachable or rejects a command, and 2 if the configuration is invalid.
+    """
     try:
         answer = action(configuration.load(path))
     except configuration.ConfigError as error:

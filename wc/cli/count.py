@@ -1,4 +1,4 @@
-"""The counts of given words in a job, from one replica."""
+"""Look up the counts of specific words on one replica."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from wc.text.tokenizers import compose
 
 
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
-    """Return ``words`` with their counts, 0 for words that do not occur.
+    """Return the count of each word in ``words``, or 0 if the word does not occur.
 
-    The counts come from the published sorted set if it is up to date, or the job has no deltas.
-    Words that a partial set lacks are looked up in the deltas.
+    The counts come from the published sorted set if it is up to date or the job has no deltas. If
+    only the most frequent words were published, the rest are looked up in the deltas.
     """
     status = store.status(spec.origins)
-    # Counted words are composed, but a terminal may send accents behind their letters.
+    # Words are stored in NFC form, but a terminal may send accents as combining characters.
     counted_as = {word: compose(word, spec.rules) for word in words}
     counts: dict[str, int | None] = dict.fromkeys(counted_as.values())
     if status.published == status.digest or not spec.has_deltas:
         extent, published = store.published_counts(list(counts))
-        # An earlier version stores no extent.
+        # Older versions do not store an extent.
         complete = not spec.publish if extent is None else extent.complete
         counts = {
             word: 0 if number is None and complete else number

@@ -1,6 +1,6 @@
-"""The commands of `python -m wc` that need the host's disk alone.
+"""The `python -m wc` commands that only need the host's disk.
 
-This module does not import Redis' client: the import would take longer than the commands.
+This module avoids importing the Redis client, which would take longer than the commands themselves.
 """
 
 from __future__ import annotations
@@ -30,12 +30,19 @@ from wc.stream.left_out import LeftOut
 
 Answer = Mapping[str, Any]
 
-#: Errors that refuse a request; the message says why.
-REFUSALS = (InputError, ManifestError, SpecError, StorageError, ValueError, FileNotFoundError)
+#: Expected errors, which are printed without a traceback.
+EXPECTED_ERRORS = (
+    InputError,
+    ManifestError,
+    SpecError,
+    StorageError,
+    ValueError,
+    FileNotFoundError,
+)
 
 
 def _plan(cfg: Config, options: argparse.Namespace) -> Answer:
-    gc.disable()  # with many files it takes most of the time, and frees nothing
+    gc.disable()  # with many files, collection dominates the run time and frees nothing
     with plan_progress.writing(cfg.jobs) as progress:
         files = expand.expand_all(
             (json.load(sys.stdin) if options.input == "-" else options.input).split("\n"),
@@ -52,8 +59,11 @@ def _plan(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _rows(file: InputFile, records: int) -> Iterator[list[Any]]:
-    """Yield a file's row for the controller: path, size, mtime, compression, whole. With
-    ``records``, yield a row for each batch of so many records, with its offset and length."""
+    """Yield the rows that describe a file to the controller.
+
+    A row is [path, size, mtime, compression, whole]. If ``records`` is nonzero, the file is divided
+    into batches of that many records, and each batch gets a row with its offset and length.
+    """
     if not records:
         yield [*file[:-1]]
         return
@@ -71,7 +81,7 @@ def _planning(cfg: Config, _: argparse.Namespace) -> Answer:
 
 
 def _request(text: str, *needed: str) -> dict[str, Any]:
-    """Parse standard input's text as a JSON object. Raises ValueError unless it has ``needed``."""
+    """Parse a JSON request. Raises ValueError if any key in ``needed`` is missing."""
     try:
         request = json.loads(text)
     except ValueError as error:
@@ -101,7 +111,7 @@ def _activate(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _check_folder(_: Config, options: argparse.Namespace) -> Answer:
-    from wc.stream.watched_folder import require_watchable  # noqa: PLC0415 - takes long to import
+    from wc.stream.watched_folder import require_watchable  # noqa: PLC0415 - slow import
 
     require_watchable(options.folder)
     return {"folder": options.folder}
@@ -119,7 +129,7 @@ def _sample(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
-    """Return the jobs whose adoption has waited for this."""
+    """Let manual-repair jobs adopt splits from unreachable hosts, and return the jobs' names."""
     allowed = []
     for job, origins in _request(sys.stdin.read()).items():
         folder = JobFolder(cfg.jobs / job)
@@ -131,21 +141,21 @@ def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
 
 
 def _work(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return {"work": {worker: its sum, as in its log}, "memory": {live worker: bytes}}."""
+    """Return each worker's totals for a job, and each running worker's memory use in bytes."""
     live = worker_files.live_workers(cfg.jobs)
     memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
     return {"work": work_log.of_job(cfg.jobs, options.job), "memory": memory}
 
 
 def _files(cfg: Config, options: argparse.Namespace) -> Answer:
-    """List the files that this origin counts; with input patterns, those that match.
+    """List the input files assigned to this host, optionally filtered by globs.
 
-    Without patterns, "replaced" lists paths of files that may have been replaced since, and
-    "ignored" those of files that do not belong to a stream though its input matches them.
+    An unfiltered response has two extra keys: "replaced" lists files that may have been replaced
+    since they were counted, and "ignored" lists files that a stream deliberately skipped.
     """
     folder = JobFolder(cfg.jobs / options.job)
     files = ended.revisable(folder)
-    live = {file.path: file for file in files.live}  # a stream may count one several times
+    live = {file.path: file for file in files.live}  # a stream may count a file more than once
     answer: dict[str, Any] = {"host": cfg.host, "revision": files.revision}
     if patterns := json.load(sys.stdin) if options.stdin else options.input:
         matches = globs.matcher(*patterns.split("\n"))
@@ -157,7 +167,7 @@ def _files(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _revise(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Prepare a revision of this origin's files."""
+    """Prepare the next revision of this host's manifest."""
     gc.disable()
     request = _request(sys.stdin.read(), "revision", "retracted", "files")
     folder = JobFolder(cfg.jobs / options.job)
@@ -174,7 +184,7 @@ def _revise(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _require_unchanged(files: list[InputFile], job: str) -> None:
-    """Raise InputError if a file to be recounted has changed or is gone."""
+    """Raise InputError if a file that must be recounted has been changed or deleted."""
     for file in files:
         try:
             split_reader.require_unchanged(file)

@@ -1,8 +1,8 @@
-"""Following a job on one host: polling its progress until it has ended.
+"""Poll a job's progress on one host until the job finishes.
 
-The driver writes its progress to a file beside the job. If that file is old, because the driver is
-busy or dead, the replica is asked instead. Redis' client is imported only then: the import takes
-longer than all else here, on processors that workers could use.
+The driver writes its progress to a file in the job directory. If the file is stale because the
+driver is busy or dead, the replica is queried instead. The Redis client is imported only in that
+case, because the import is slow and takes CPU time away from the workers.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ from wc.core.flow import pacing
 from wc.jobs import tombstones
 from wc.jobs.folder import JobFolder
 
-#: Seconds between two reads of the progress, and between two checks for the job's end.
+#: How often to read the progress and to check whether the job has finished, in seconds.
 POLL_SECONDS, END_SECONDS = 0.2, 0.02
-#: Progress files older than this are ignored; a new job has this long to write its first.
+#: Progress files older than this are ignored. It is also the grace period for a new job.
 FRESH_SECONDS = 1.5
 
 
 def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
-    """Yield progress records (wc/replication/progress.py) until the job has ended here.
+    """Yield progress records (wc/replication/progress.py) until the job finishes on this host.
 
-    Their phase is waiting before there is any progress; unreachable, with an error, while the
-    host's Redis does not answer; and at the end done, with the outcome, or deleted. Raises
-    FileNotFoundError for a job that was not submitted here.
+    The phase is "waiting" until there is progress to report, and "unreachable" (with an error)
+    while Redis is not responding. In the last record, it is "done" (with the outcome) or "deleted".
+    Raises FileNotFoundError if the job was not submitted to this host.
     """
     folder = JobFolder(config.jobs / job)
     started, fresh = time.time(), pacing.interval(FRESH_SECONDS, len(config.replicas))
     poll: Callable[[], dict[str, Any]] | None = None
     while True:
         if not folder.path.exists() or folder.spec() is None:
-            # Without a tombstone the job was not deleted: the host's folder or disk is going.
+            # A deleted job has a tombstone. Otherwise, the host's directory or disk has gone away.
             if job not in tombstones.read(config.jobs):
                 raise FileNotFoundError(f"{folder.path}: No such job.")
             yield {"origin": config.host, "phase": "deleted"}
             return
-        # Read the outcome first, so that the progress is not older than it.
+        # Read the outcome first, so that the progress is at least as recent.
         outcome = folder.outcome()
         progress, written = folder.read_progress()
         if not progress or (not outcome and time.time() - written >= fresh):

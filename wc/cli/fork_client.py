@@ -1,6 +1,6 @@
-"""Client of the host's fork server (wc/cli/fork_server.py), which runs commands.
+"""Run commands through the host's fork server (wc/cli/fork_server.py).
 
-It imports next to nothing, so that it starts fast.
+Imports are kept to a minimum so that the client starts quickly.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ from contextlib import suppress
 from wc.core.forks import LONGEST
 from wc.core.versions import FORMAT
 
-#: The server's socket, beside the jobs of its host.
+#: Name of the server's socket in the host's jobs directory.
 NAME = ".commands"
-#: Seconds to wait for the server, which may be suspended; then the command runs without it.
+#: How long to wait for the server, which may be paused, before running the command without it.
 GREETING_SECONDS = 2.0
 
 
 def socket_path(config: str) -> str:
-    """Return the socket's path for a host's configuration file, FOLDER/etc/wc.json."""
+    """Return the socket path, given the path to the host's etc/wc.json."""
     return os.path.join(os.path.dirname(os.path.dirname(config)), "jobs", NAME)
 
 
 def identity(user: int, environment: str) -> bytes:
-    """Return a user, a Python environment and its format; server and client must have the same."""
+    """Encode the user, Python environment and format version, which must match on both ends."""
     return os.fsencode(f"{user} {os.path.realpath(environment)} {FORMAT}")
 
 
@@ -35,11 +35,10 @@ def own_identity() -> bytes:
 
 
 def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.socket | None:
-    """Begin `python -m wc WORDS` in a child of the server, with these files as standard input,
-    output and error. Return a socket, which gets the exit code as one byte, or its end if the child
-    was killed; None if no server of this identity answers.
+    """Start `python -m wc WORDS` in the fork server, with ``files`` as stdin, stdout and stderr.
 
-    Closing the socket kills the child.
+    Returns a socket, or None if no server with this identity responds. The socket receives the exit
+    code as a single byte, or EOF if the command is killed. Closing it kills the command.
     """
     if "--config" not in words[:-1]:
         return None
@@ -55,7 +54,7 @@ def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.soc
     except OSError:
         server.close()
         return None
-    # From here on the command may have begun, so it must not be run again.
+    # Past this point the command may have started, so it must not be retried.
     server.settimeout(None)
     with suppress(ConnectionError):  # the server's child was killed
         socket.send_fds(server, [line], files)
@@ -63,8 +62,10 @@ def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.soc
 
 
 def run(words: list[str]) -> int | None:
-    """Run `python -m wc WORDS` with this process' standard input and output. Return its exit code;
-    None if no server answers."""
+    """Run `python -m wc WORDS` in the fork server, using this process's standard streams.
+
+    Returns the exit code, or None if the server does not respond.
+    """
     server = begin(words, (0, 1, 2), own_identity())
     if server is None:
         return None

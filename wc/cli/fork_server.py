@@ -1,7 +1,7 @@
-"""The fork server of a host's commands (wc/core/forks.py).
+"""A fork server (wc/core/forks.py) that speeds up `python -m wc` commands.
 
-A child runs the same code with the same rights (docs/design.md). The socket's mode admits this user
-and root alone. While the server does not run, commands run without it.
+Commands run with the same code and privileges as they would on their own (docs/design.md). Only the
+server's user and root can access the socket. If the server is down, commands run without it.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from contextlib import suppress
 from wc.cli import fork_client, main
 from wc.core import forks
 
-#: Maximum number of commands that wait for the server.
+#: Maximum number of pending connections.
 BACKLOG = 64
 
 
 def serve(path: str) -> None:
-    """Serve commands for ever at a socket that only this user and root may use."""
+    """Serve commands forever on a socket that only this user and root can access."""
     with suppress(FileNotFoundError):
         os.unlink(path)
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
@@ -49,5 +49,5 @@ if __name__ == "__main__":
     parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
     for module in ("file_commands", "replica_commands", "replica_progress"):
         importlib.import_module(f"wc.cli.{module}")
-    main.parser()  # kept for all children
+    main.parser()  # build the cached parser once, so that children inherit it
     serve(fork_client.socket_path(parser.parse_args().config))

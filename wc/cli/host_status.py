@@ -1,4 +1,4 @@
-"""The status of one host's replica: the health of its server, and the state of a job."""
+"""Report the health of a host's replica and the state of a job on it."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from wc.stream import left_out
 
 
 def status(config: Config, replica: Replica, job: str) -> HostState:
-    """Return the state of the host, with the named job, or the latest."""
+    """Return the state of this host and of the given job, which defaults to the latest."""
     answer: HostState = {
         "host": config.host,
         "replica": replica.name,
@@ -48,7 +48,7 @@ def status(config: Config, replica: Replica, job: str) -> HostState:
         answer["repair"] = replica.registry.repair_stats(config.host)
         answer["unreadable"] = replica.registry.unreadable()
         jobs = replica.registry.jobs()
-        if not job:  # who names a job learns whether this replica has it
+        if not job:  # a job requested by name is reported only if this replica has it
             jobs = host_jobs.current(config.jobs, jobs)
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
@@ -67,7 +67,7 @@ def _dots(store: ResultStore, origin: str) -> str:
 
 
 def _errors(config: Config) -> dict[str, Any]:
-    """Return the error counts with "seconds_ago" instead of "at", as hosts' clocks may differ."""
+    """Return the error counts with ages instead of timestamps, because host clocks may differ."""
     now = time.time()
     return {
         replica: {
@@ -100,11 +100,11 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
     progress, written = folder.read_progress()
     outcome = folder.outcome()
     if outcome and status.published == status.digest != outcome["state"]:
-        outcome = None  # Redis has returned to an earlier result, as before a retraction
+        outcome = None  # Redis rolled back, for example to before a retraction
     if outcome and "published" in outcome and outcome["state"] == status.published:
-        extent = outcome["published"]  # as it was at the job's end
+        extent = outcome["published"]  # recorded when the job finished
     else:
-        extent = (found := store.extent()) and found._asdict()
+        extent = found._asdict() if (found := store.extent()) else None
     troubles = {} if time.time() - written > FRESH_SECONDS else progress.get("troubles", {})
     return {
         "name": spec.name,

@@ -1,4 +1,4 @@
-"""All jobs as one host has them, for `fab jobs`."""
+"""List the jobs on one host, for `fab jobs`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from wc.jobs.manifests.manifest import ManifestError
 
 
 def job_list(config: Config, replica: Replica) -> dict[str, Any]:
-    """Return {"host", "jobs"}, oldest first."""
+    """Return this host's name and its jobs, oldest first."""
     jobs: list[ListedJob] = []
     for specs in batches(host_jobs.current(config.jobs, replica.registry.jobs()), BATCH_JOBS):
         statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
@@ -27,7 +27,7 @@ def job_list(config: Config, replica: Replica) -> dict[str, Any]:
 
 
 def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:
-    """Return the number and bytes of the files that the origin counts; 0, 0 without a manifest."""
+    """Return the number and total size of this host's input files, or zeros without a manifest."""
     if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]
     try:

@@ -18,21 +18,21 @@ from pathlib import Path
 from wc.core import config
 
 #: Commands that need neither Redis nor its client.
-OF_FILES = (
+FILE_COMMANDS = (
     *("plan", "planning", "prepare", "activate", "files", "revise", "watch"),
     *("check-folder", "end-stream", "sample", "work", "allow-adoption"),
 )
-#: Commands for map-reduce jobs. All but expect-output read the tasks (wc/jobs/tasks.py) from
-#: standard input.
-OF_TASKS = {
+#: Commands for map-reduce jobs. All except expect-output read the task options (wc/jobs/tasks.py)
+#: from standard input.
+TASK_COMMANDS = {
     "begin-tasks": "Load an app and create the directory for its intermediate files.",
     "end-tasks": "Publish the output if requested, and print task statistics.",
     "clear-tasks": "Remove the intermediate files.",
     "expect-output": "Rerun all tasks in one process and print the SHA-256 of the output.",
     "digests": "Print the SHA-256 of each output part.",
 }
-#: Other commands with no options but --config and --job.
-PLAIN = {
+#: Other commands whose only options are --config and --job.
+SIMPLE_COMMANDS = {
     "planning": "Print how many files a running plan command has scanned.",
     "allow-adoption": "Let manual-repair jobs adopt splits. Reads {job: origins} from stdin.",
     "work": "Print how much of a job each worker on this host has counted.",
@@ -139,7 +139,7 @@ def parser() -> argparse.ArgumentParser:
     merge.add_argument("--target", action="append", help="Merge into this replica (repeatable).")
     for sub in (save, merge):
         sub.add_argument("--job", default="", help="Job name (default: all jobs).")
-    for name, text in (PLAIN | OF_TASKS).items():
+    for name, text in (SIMPLE_COMMANDS | TASK_COMMANDS).items():
         command(name, text)
     for name in ("watch", "work", "expect-output"):
         commands.choices[name].add_argument("--job", required=True, help="Job name.")
@@ -148,14 +148,14 @@ def parser() -> argparse.ArgumentParser:
 
 def main(argv: list[str] | None = None) -> int:
     options = parser().parse_args(argv)
-    kind = "file" if options.command in OF_FILES else "replica"
-    kind = "task" if options.command in OF_TASKS else kind
+    kind = "file" if options.command in FILE_COMMANDS else "replica"
+    kind = "task" if options.command in TASK_COMMANDS else kind
     answers = importlib.import_module(f"wc.cli.{kind}_commands")
     try:
         answer = answers.ANSWERS[options.command](config.load(options.config), options)
         for line in answer if isinstance(answer, Iterator) else [answer]:
             print(json.dumps(line), flush=True)
-    except (config.ConfigError, *answers.REFUSALS) as error:
+    except (config.ConfigError, *answers.EXPECTED_ERRORS) as error:
         print(error, file=sys.stderr)
         return 1
     except OSError as error:

@@ -1,6 +1,6 @@
-"""Add one host's node to its Raft cluster, and load the function library.
+"""Add this host's node to the Raft cluster and load the function library.
 
-Run this as root on the host: only root may read the admin's secret. It prints one JSON object.
+Run this as root, because only root can read the admin password. The result is printed as JSON.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ POLL_SECONDS = 0.1
 
 
 def check(config: Config) -> dict[str, Any]:
-    """Report if the host's node votes, and which library version the cluster has."""
+    """Report whether this node is a voting member, and which library version is loaded."""
     member = Member(config)
     needed = functions.SORTED_SETS.version
     answer: dict[str, Any] = {"ping": False, "library": None, "needed": needed}
@@ -35,10 +35,10 @@ def check(config: Config) -> dict[str, Any]:
 
 
 def load(config: Config, wait_seconds: float) -> dict[str, Any]:
-    """Make the host's node a voting member, and load the library where its version differs.
+    """Make this node a voting member and load the function library if its version differs.
 
-    The library is in the Raft log, so every node gets it. Raises Unavailable, which says what is
-    missing, after ``wait_seconds``.
+    The Raft log replicates the library to every node. Raises Unavailable if the node has not joined
+    within ``wait_seconds``.
     """
     deadline = time.monotonic() + wait_seconds
     member = Member(config)

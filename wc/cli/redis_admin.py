@@ -1,6 +1,6 @@
-"""Bring one host's Redis into service, and keep its data over a restart.
+"""Set up this host's Redis server and preserve its data across restarts.
 
-Run this as root on the host: only root may read the admin's secret. It prints one JSON object.
+Run this as root, because only root can read the admin password. The result is printed as JSON.
 """
 
 from __future__ import annotations
@@ -28,10 +28,9 @@ POLL_SECONDS = 0.05
 
 
 def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
-    """Report if the host's Redis answers, and which library version it has.
+    """Report whether Redis is responding, and which library version is loaded.
 
-    With its ``redis_config`` also report the settings and users that were ``changed`` in the
-    running server.
+    If ``redis_config`` is given, also list the settings and users that were changed at run time.
     """
     replica = own_server(config, "admin")
     answer: dict[str, Any] = {"ping": False, "library": None, "needed": replica.library.version}
@@ -48,14 +47,14 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
 
 
 def load(config: Config, wait_seconds: float) -> dict[str, Any]:
-    """Load the library if its version differs, and save, so that a crash does not lose it.
+    """Load the function library if its version differs, and save it to disk.
 
-    A read-only server gets the library from its primary. Raises Unavailable if the host's own Redis
-    does not have it after ``wait_seconds``.
+    A read-only server receives the library from its primary. Raises Unavailable if the local server
+    still does not have it after ``wait_seconds``.
     """
     deadline, changed = time.monotonic() + wait_seconds, False
     while True:
-        # A new client each time: the circuit breaker of an old one would delay the next attempt.
+        # Use a new client each time, so that its circuit breaker does not delay the retry.
         replica = own_server(config, "admin")
         try:
             if replica.library.load(replica.client):
@@ -63,7 +62,7 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
                 _save(replica)
             return {"changed": changed, "library": replica.library.version}
         except Unavailable as error:
-            # A Redis that loads its data answers so, and is not ready for as long as that takes.
+            # Ignore the deadline while Redis is still loading its data.
             if time.monotonic() > deadline and "LOADING" not in error.reason:
                 raise
             if "READONLY" in error.reason:
@@ -74,13 +73,15 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
 
 
 def restore(config: Config, redis_config: Path) -> dict[str, Any]:
-    """Give the running Redis the settings and users of its files again. Raises Unavailable."""
+    """Reset Redis's settings and users to match its configuration files. Raises Unavailable."""
     return {"restored": running_settings.restore(own_server(config, "admin").client, redis_config)}
 
 
 def primary(config: Config) -> dict[str, Any]:
-    """Return the host whose server accepts the writes, where several servers form one replica.
-    Raises Unavailable while none does."""
+    """Return the host that runs the Sentinel primary or Raft leader.
+
+    Raises Unavailable if there is currently none.
+    """
     replica = open_replicas(config, "admin")[0]
     if config.replication == "raft":
         return {"primary": replica.server()["raft"]["leader"]}
@@ -91,13 +92,13 @@ def primary(config: Config) -> dict[str, Any]:
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
-    """Write Redis' data in the form that it will read when restarted with ``durability``.
+    """Save the data in the format that Redis will load after restarting with ``durability``.
 
-    A Redis with an append-only file never reads a checkpoint: without that file it would start
-    empty. So the file is written while the old process still runs. {"kept": False} if Redis is
-    down. Raises Unavailable on time-out.
+    In append-only mode, Redis ignores checkpoints and starts empty if the append-only file is
+    missing, so the old process has to write that file first. Returns {"kept": False} if Redis is
+    down. Raises Unavailable on timeout.
     """
-    # One that starts meanwhile has nothing that is not on disk.
+    # If Redis comes up after this check, all of its data is already on disk.
     replica, was_up = own_server(config, "admin"), check(config)["ping"]
     try:
         if durability == "aof":
@@ -122,24 +123,24 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
 def convert(
     config: Config, durability: str, server: list[str], user: str, wait_seconds: float
 ) -> dict[str, Any]:
-    """Do as `keep`; a Redis that is down is started with its previous configuration for this.
+    """Like `keep`, but temporarily start Redis with its previous configuration if it is down.
 
-    Started with the new ``durability`` at once, it would be empty, and in time overwrite its data.
-    ``server``: its previous command line, run as ``user``. Raises Unavailable if it does not start;
-    then nothing has changed.
+    If Redis started directly with the new ``durability``, it would be empty and would eventually
+    overwrite its data. ``server`` is the previous command line, which is run as ``user``. If Redis
+    does not start, this raises Unavailable without changing anything.
     """
     answer = keep(config, durability, wait_seconds)
     if answer["kept"]:
         return answer
     entry = pwd.getpwnam(user)
     other: dict[str, Any] = {"user": user, "group": entry.pw_gid, "extra_groups": []}
-    if user == "root" or entry.pw_uid == os.getuid():  # "root" is a cluster's only user
+    if user == "root" or entry.pw_uid == os.getuid():  # "root" means a single-user cluster
         other = {}
-    # Its output goes to standard error, where a person sees why it does not start.
+    # Send the output to standard error, so that the user can see startup errors.
     with subprocess.Popen(server, **other, umask=0o077, stdout=sys.stderr) as process:
         try:
             deadline = time.monotonic() + wait_seconds
-            # If supervisord starts Redis meanwhile, the configurations are equal: one of them ends.
+            # If supervisord also starts Redis, both use the same configuration and one exits.
             while not check(config)["ping"]:
                 if time.monotonic() > deadline:
                     raise Unavailable(
@@ -152,7 +153,7 @@ def convert(
 
 
 def _save(replica: Replica) -> None:
-    """Save in the background, because Redis answers nobody during SAVE, and seems dead."""
+    """Save in the background, because SAVE blocks all clients and makes Redis look dead."""
     if not background_save.save(replica.client).saved:
         raise Unavailable(replica.name, "Redis cannot save its data. See its log for details.")
 

@@ -1,4 +1,4 @@
-"""The commands of `python -m wc` that need Redis."""
+"""The `python -m wc` commands that need Redis."""
 
 from __future__ import annotations
 
@@ -36,16 +36,16 @@ from wc.transfer.export import export
 from wc.transfer.merge import merge_file
 from wc.verify import compare
 
-#: Seconds to wait for a job that Redis has lost, and between two checks.
+#: Timeout and poll interval when waiting for the driver to restore a job that Redis has lost.
 RESTORE_SECONDS, POLL_SECONDS = 10.0, 0.1
 
 
 class NoSuchJob(Exception):
-    """This host does not know the job."""
+    """The job does not exist on this host."""
 
 
-#: Errors that refuse a request; the message says why.
-REFUSALS = (
+#: Expected errors, which are printed without a traceback.
+EXPECTED_ERRORS = (
     compare.NotVerifiable,
     ManifestError,
     NoSuchJob,
@@ -58,15 +58,17 @@ REFUSALS = (
 
 
 def _own_replica(cfg: Config) -> Replica:
-    """Return this host's replica once it accepts writes, at the latest after WRITE_TIMEOUT."""
+    """Return this host's replica, waiting up to WRITE_TIMEOUT for it to accept writes."""
     replica = own_replica(cfg)
     replica.await_writes(WRITE_TIMEOUT[cfg.replication])
     return replica
 
 
 def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
-    """Return the specification of the named job, or of the latest if ``name`` is "". Waits for a
-    job that Redis has lost, as this host's driver restores it."""
+    """Return the specification of the named job, or of the latest job if ``name`` is empty.
+
+    If Redis has lost the job, wait for the driver to restore it.
+    """
     deadline = time.monotonic() + RESTORE_SECONDS
     while True:
         jobs = replica.registry.jobs()
@@ -74,7 +76,7 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
         if not (lost if name == "" else name in lost) or time.monotonic() > deadline:
             break
         time.sleep(POLL_SECONDS)
-    deleted = tombstones.read(cfg.jobs)  # Redis may have returned to a time before a deletion
+    deleted = tombstones.read(cfg.jobs)  # Redis may have rolled back to before a deletion
     jobs = [spec for spec in jobs if spec.name not in deleted]
     for spec in reversed(jobs):
         if name in ("", spec.name):
@@ -88,8 +90,8 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
 
 
 def _job(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return the specification of the named or latest job; {} if there is none."""
-    # This disk may have a job that its driver has not registered in Redis yet.
+    """Return the specification of the named or latest job, or {} if there is none."""
+    # Check the disk first, because the driver may not have registered the job in Redis yet.
     spec = JobFolder(cfg.jobs / options.job).spec() if options.job else None
     try:
         spec = spec or _spec(cfg, _own_replica(cfg), options.job)
@@ -99,7 +101,7 @@ def _job(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Retry this origin's dead splits; its driver enqueues them again."""
+    """Reset this host's failed splits so that the driver enqueues them again."""
     spec = _spec(cfg, _own_replica(cfg), options.job)
     replicas = ReplicaSet(cfg, "driver")
     statuses = replicas.ask_all(lambda replica: replica.job(spec.name).status([cfg.host]))
@@ -114,13 +116,13 @@ def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
     revived = max(answers.values())
     folder = JobFolder(cfg.jobs / spec.name)
     if folder.outcome() is not None:
-        # Every driver resumes the job, as the published result is out of date.
+        # The published result is now out of date, so every driver resumes the job.
         folder.reopen()
     return {"job": spec.name, "revived": revived}
 
 
 def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return {origin: dots} of the dots on standard input that this host cannot retract."""
+    """Read {origin: dots} from standard input and return the dots that cannot be retracted here."""
     replicas, archive = ReplicaSet(cfg, "driver"), Archive(cfg.jobs / options.job)
     lacks = {
         origin: lacking_deltas(replicas, options.job, origin, seqs, archive)
@@ -171,7 +173,7 @@ def _windows(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return the inputs of this origin that a stream has dropped: [path, offset, times]."""
+    """List the inputs that a stream has dropped on this host, as [path, offset, times]."""
     manifest = JobFolder(cfg.jobs / options.job).manifest()
     if not isinstance(manifest, StreamManifest):
         return {"dropped": []}
@@ -182,7 +184,7 @@ def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _snapshot(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return the splits that this replica has applied, a bitmap per origin, and its top words."""
+    """Return this replica's top words and a bitmap of its applied splits for each origin."""
     replica = own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
     store = replica.job(spec.name)
@@ -217,7 +219,7 @@ def _recount(cfg: Config, options: argparse.Namespace) -> Answer:
                 raise NoSuchJob(f"This host's copy of {origin}'s manifest is out of date.")
         else:
             raise NoSuchJob(f"This host has no copy of {origin}'s manifest.")
-        # Only replicas know which splits a stream has dropped.
+        # The splits that a stream has dropped are recorded only on the replicas.
         return manifest, store.dot_sets(origin).retracted
 
     if options.sum:
@@ -261,7 +263,7 @@ def _deleted(cfg: Config, replica: Replica) -> list[str]:
 
 
 def _delete(cfg: Config, _: argparse.Namespace) -> Answer:
-    """Delete jobs on this host: {name: origins} on standard input."""
+    """Read {name: origins} from standard input and delete those jobs on this host."""
     tombstones = json.load(sys.stdin)
     for name in tombstones:
         with suppress(SpecError):
@@ -270,7 +272,7 @@ def _delete(cfg: Config, _: argparse.Namespace) -> Answer:
     try:
         delete(own_replica(cfg), cfg.jobs, tombstones)
     except Unavailable as error:
-        return {"host": cfg.host, "replica": str(error)}  # its driver does it later
+        return {"host": cfg.host, "replica": str(error)}  # the driver will retry later
     return {"host": cfg.host, "replica": ""}
 
 

@@ -1,4 +1,4 @@
-"""A job's progress from this host's replica, for when the driver writes none."""
+"""Read a job's progress from the local replica when the driver is not reporting it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from wc.replication.progress import ProgressReader
 
 
 def poller(config: Config, folder: JobFolder) -> Callable[[], dict[str, Any]]:
-    """Return a function that reads the job's progress (wc/replication/progress.py). Its phase is
-    unreachable, with an error, while the replica does not answer."""
+    """Return a function that reads the job's progress (wc/replication/progress.py).
+
+    If the replica does not respond, the function reports the error and the phase "unreachable".
+    """
     store = own_replica(config).job(folder.name)
     progress = ProgressReader(config.host, folder.manifest())
 

@@ -1,4 +1,4 @@
-"""The commands of `python -m wc` for map-reduce jobs."""
+"""The `python -m wc` commands for map-reduce jobs."""
 
 from __future__ import annotations
 
@@ -29,12 +29,16 @@ from wc.mapreduce.job import Counters
 from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
 from wc.mapreduce.readers import SPLITTABLE
 
-#: Errors that refuse a request; the message says why.
-REFUSALS = (AppError, BadInput, OSError, ValueError, LookupError, Unavailable)
+#: Expected errors, which are printed without a traceback.
+EXPECTED_ERRORS = (AppError, BadInput, OSError, ValueError, LookupError, Unavailable)
 
 
 class OutputRequest(msgspec.Struct):
-    """``publishes``: hosts publish the output, not the controller. ``job``: of the reduce tasks."""
+    """The request that map-reduce commands read from standard input.
+
+    ``publishes`` is True if a host publishes the output instead of the controller. ``job`` is the
+    name of the job that runs the reduce tasks.
+    """
 
     tasks: Tasks
     publishes: bool
@@ -47,13 +51,16 @@ def _request() -> OutputRequest:
 
 @contextmanager
 def _discard_output() -> Iterator[None]:
-    """Discard what an app prints, as standard output is for answers."""
+    """Discard the app's output, because standard output is reserved for the JSON response."""
     with open(os.devnull, "w") as null, redirected(null.fileno(), STDOUT, STDERR):
         yield
 
 
 def _begin(_: Config, __: argparse.Namespace) -> Answer:
-    """Create the intermediate folder. Return the app's reader; ``known``: the folder existed."""
+    """Load the app and create the intermediate directory.
+
+    The response gives the app's reader and whether the directory already existed ("known").
+    """
     request = _request()
     job = job_of(request.tasks, {})
     try:
@@ -71,7 +78,7 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
     existed = job.folder.exists()
     if not existed:
         job.make_folder()
-    elif not (job.folder / "notes").is_dir():  # the folder is removed at the end
+    elif not (job.folder / "notes").is_dir():  # cleanup would delete an unrelated directory
         raise FileExistsError(
             f"{job.folder} already exists and is not a job directory. "
             "Choose a different --name or --folder."
@@ -93,7 +100,7 @@ def _end(cfg: Config, _: argparse.Namespace) -> Answer:
 
 
 def _counters(replicas: ReplicaSet, name: str) -> Counters:
-    """Return the sum of the counters of a job's tasks."""
+    """Add up the counters from all of a job's tasks."""
     replica, spec = find_spec(name, replicas)
     return Counter(dict(top(replicas.by_name[replica].job(name), spec, 0)["words"]))
 
@@ -104,14 +111,14 @@ def _clear(_: Config, __: argparse.Namespace) -> Answer:
 
 
 def _expect(cfg: Config, options: argparse.Namespace) -> Iterator[Answer]:
-    """Rerun all tasks one after the other. Yield {"done", "of"} for each, then {"digests"}."""
+    """Rerun all tasks serially, yielding progress updates and then the output digests."""
     replicas = ReplicaSet(cfg, "driver")
     tasks = find_spec(options.job, replicas)[1].tasks
     if tasks is None or tasks.kind == "map":
         raise LookupError(f"Job {options.job} has no reduce tasks.")
     splits = splits_of(tasks.maps, replicas)
     parent = cfg.jobs / options.job
-    for leftover in parent.glob("verify-*"):  # of killed processes
+    for leftover in parent.glob("verify-*"):  # left behind by killed processes
         if not Path(f"/proc/{leftover.name.partition('-')[2]}").exists():
             shutil.rmtree(leftover, ignore_errors=True)
     folder = parent / f"verify-{os.getpid()}"

@@ -1,4 +1,4 @@
-"""The most frequent words of a job, from one replica."""
+"""Read a job's most frequent words from one replica."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from wc.replication.merged_view import View
 
 
 def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
-    """Return the ``limit`` most frequent words (0: all), by count and then by word, descending.
+    """Return the ``limit`` most frequent words, or all words if ``limit`` is 0.
 
-    They come from the published sorted set if it is up to date and holds enough words, or if the
-    job has no deltas; else, as while the job runs, the deltas are folded.
+    Words are sorted by count and then by word, both descending. The published sorted set is used if
+    it is up to date and large enough, or if the job has no deltas. Otherwise, for example while the
+    job is running, the deltas are added up.
     """
     status = store.status(spec.origins)
     published = status.published == status.digest and _has_top(store, spec, limit)
@@ -38,8 +39,8 @@ def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -
 
 
 def _has_top(store: ResultStore, spec: JobSpec, limit: int) -> bool:
-    """Return True if the sorted set has the ``limit`` most frequent words (0: all)."""
+    """Return True if the sorted set contains the top ``limit`` words, where 0 means all words."""
     extent = store.extent()
-    if extent is None:  # an earlier version published it
+    if extent is None:  # published by an older version
         return not spec.publish or 0 < limit <= spec.publish
     return extent.complete or 0 < limit <= extent.words

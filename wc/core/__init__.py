@@ -1,1 +1,1 @@
-"""Configuration and small shared parts. Runs on hosts, and the controller imports some of it."""
+"""Configuration and shared utilities for hosts. The controller also imports some of them."""

@@ -1,6 +1,6 @@
-"""Sets of sequence numbers as bitmaps. Pure.
+"""Sets of sequence numbers, stored as bitmaps.
 
-Bits are in the order of Redis' GETBIT: bit ``seq`` is in byte ``seq // 8``, most significant first.
+The bit order matches Redis's GETBIT: bit ``seq`` is in byte ``seq // 8``, most significant first.
 """
 
 from __future__ import annotations
@@ -15,30 +15,30 @@ Bitmap = bytes | bytearray
 
 
 def _bits(bitmap: Bitmap) -> bitarray:
-    """Return a view of the bitmap. While it exists, a bytearray cannot grow."""
+    """Return a view of the bitmap. A bytearray cannot be resized while the view exists."""
     return bitarray(buffer=bitmap, endian="big")
 
 
 def members(bitmap: Bitmap) -> Iterator[int]:
-    """Return the positions of the set bits, ascending."""
+    """Return the positions of the set bits in ascending order."""
     return _bits(bitmap).search(1)
 
 
 def union(bitmaps: Sequence[Bitmap]) -> bytes:
-    """Return the bits set in any bitmap; as long as the longest."""
+    """Return the union of the bitmaps, padded to the longest input."""
     length = max(map(len, bitmaps), default=0)
     every = (_bits(bitmap.ljust(length, b"\0")) for bitmap in bitmaps)
     return reduce(or_, every, bitarray(8 * length)).tobytes()
 
 
 def difference(bits: Bitmap, other: Bitmap) -> bytes:
-    """Return the bits set in the first bitmap and not in the other; as long as the first."""
+    """Return a copy of ``bits`` with all the bits in ``other`` cleared."""
     length = len(bits)
     return (_bits(bits) & ~_bits(other[:length].ljust(length, b"\0"))).tobytes()
 
 
 def intersection(bitmaps: Sequence[Bitmap]) -> bytes:
-    """Return the bits set in every bitmap; as long as the shortest."""
+    """Return the intersection of the bitmaps, truncated to the shortest input."""
     length = min(map(len, bitmaps), default=0)
     every = (_bits(bitmap[:length]) for bitmap in bitmaps)
     return reduce(and_, every, ~bitarray(8 * length)).tobytes()
@@ -61,13 +61,13 @@ def contains(bitmap: Bitmap, bit: int) -> bool:
 
 
 def prefix(bitmap: Bitmap) -> int:
-    """Return the largest n with bits 1..n all set; 0 if bit 1 is clear."""
+    """Return the largest n such that bits 1..n are all set, or 0 if bit 1 is clear."""
     clear = _bits(bitmap).find(0, 1)
     return (clear if clear > 0 else max(1, 8 * len(bitmap))) - 1
 
 
 def truncated(bitmap: Bitmap, last: int) -> bytes:
-    """Return the bits up to number ``last``, without trailing zero bytes."""
+    """Truncate the bitmap after bit ``last`` and strip trailing zero bytes."""
     return _bits(bitmap)[: last + 1].tobytes().rstrip(b"\0")
 
 

@@ -1,6 +1,6 @@
-"""A host's configuration for its driver and workers: etc/wc.json, written by provisioning.
+"""The driver and worker configuration, which provisioning writes to etc/wc.json on each host.
 
-The file contains no secret, only the paths of files that do.
+The file contains paths to secrets, but never the secrets themselves.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class ConfigError(Exception):
 
 
 class ReplicaAddress(msgspec.Struct, frozen=True):
-    """The address of a Redis server; ``name`` is its host's name."""
+    """The address of a Redis server and the name of the host it runs on."""
 
     name: str = msgspec.field(name="host")
     host: str = msgspec.field(name="address")
@@ -30,12 +30,14 @@ class ReplicaAddress(msgspec.Struct, frozen=True):
 class Config(msgspec.Struct, frozen=True):
     """One host's view of the cluster.
 
-    ``repair_interval_seconds``, ``checkpoint_seconds``: 0 is never.
-    ``checkpoint_by_cost``: costly checkpoints come later than after ``checkpoint_seconds``.
-    ``data``: the host's data folder; None if the host has only the folder ``jobs``.
-    ``replication``: the mode. In most modes each of ``replicas`` is one server. In the others
-    several ``servers`` form one replica, which has the first host's name; ``sentinels``, if any,
-    say which server is the primary.
+    - ``repair_interval_seconds``, ``checkpoint_seconds``: 0 disables the feature.
+    - ``checkpoint_by_cost``: whether to delay expensive checkpoints beyond ``checkpoint_seconds``.
+    - ``data``: the host's data directory, or None if it only has the ``jobs`` directory.
+    - ``replication``: the replication mode.
+
+    In most modes, each entry in ``replicas`` is a single server. In the other modes, several
+    ``servers`` form one replica, which is named after the first host. If there are ``sentinels``,
+    they track which server is the primary.
     """
 
     cluster: str
@@ -51,7 +53,7 @@ class Config(msgspec.Struct, frozen=True):
     adopt_after_seconds: float
     compact_after_seconds: float
     compact_bytes: int
-    # These have defaults, as a file of an older version lacks them.
+    # These fields have defaults because older versions did not write them.
     repair_interval_seconds: float = 5.0
     repair_bytes_per_second: int = 8 << 20
     replication: str = "crdt"
@@ -60,18 +62,18 @@ class Config(msgspec.Struct, frozen=True):
     checkpoint_by_cost: bool = False
     data: Path | None = None
     sentinels: tuple[ReplicaAddress, ...] = ()
-    # Number of workers of a host, and the maximum while a stream needs more.
+    # The normal number of workers per host, and the maximum that a stream can scale up to.
     workers_per_host: int = 2
     workers_most: int = 2
-    # A file of lines NAME=VALUE for the environment: credentials of the stores with the input.
+    # A file of NAME=VALUE environment variables with credentials for remote storage.
     credentials: Path | None = None
-    # The folder that lists the cuts of a host without a firewall (wc/backends/redis/cuts.py).
+    # The directory that records partitions on hosts without a firewall (wc/backends/redis/cuts.py).
     cuts: Path | None = None
 
     def password(self, user: str) -> str:
-        """Return the Redis password of ``user``: admin, driver or worker.
+        """Return the Redis password for ``user`` (admin, driver or worker).
 
-        Raises ConfigError, which names the file and never its content.
+        Raises ConfigError if the file cannot be read. The message never includes the password.
         """
         path = self.secrets[user]
         try:
@@ -83,14 +85,14 @@ class Config(msgspec.Struct, frozen=True):
 
 
 class _Version(msgspec.Struct, frozen=True):
-    """The format of the file, and the faultline version that wrote it. Old files state neither."""
+    """The file's format number and the faultline version that wrote it. Older files omit both."""
 
     format: int = 1
     version: str = "unknown"
 
 
 def load(path: Path) -> Config:
-    """Read a configuration file. Raises ConfigError, also for a later format."""
+    """Read a configuration file. Raises ConfigError if it is invalid or its format is too new."""
     try:
         header = msgspec.json.decode(path.read_bytes(), type=_Version)
         if header.format > FORMAT:
@@ -99,7 +101,7 @@ def load(path: Path) -> Config:
                 f"this host only supports formats up to {FORMAT}. Run `fab provision` with the "
                 "newer version."
             )
-        # dec_hook converts paths, the only type here that JSON lacks.
+        # Path is the only type here that needs a dec_hook.
         config = msgspec.json.decode(
             path.read_bytes(), type=Config, dec_hook=lambda _, raw: Path(raw)
         )
@@ -112,8 +114,8 @@ def load(path: Path) -> Config:
 
 
 def _export_credentials(path: Path | None) -> None:
-    """Put credentials into this process' environment, where clients of stores look for them."""
-    with suppress(OSError):  # the file may be unreadable for a command that needs no credentials
+    """Export credentials as environment variables, where the storage clients look for them."""
+    with suppress(OSError):  # commands that do not need credentials may be unable to read the file
         for line in path.read_text(encoding="utf-8").splitlines() if path else []:
             name, is_pair, value = line.partition("=")
             if is_pair and not name.startswith("#"):

@@ -1,7 +1,7 @@
-"""A fork server has imported what its commands need, and forks a child for each command.
+"""A fork server, which imports modules once and then forks a child for each command.
 
-To start Python and import takes longer than most commands. Hosts have one such server
-(wc/cli/fork_server.py), and a program that uses `faultline.Cluster` has one.
+Starting Python and importing modules takes longer than most commands. Each host runs a fork server
+(wc/cli/fork_server.py), and so does every program that uses `faultline.Cluster`.
 """
 
 from __future__ import annotations
@@ -15,38 +15,38 @@ from _thread import start_new_thread
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-#: A server accepts requests shorter than this, in bytes.
+#: Requests must be shorter than this many bytes.
 LONGEST = 1 << 17
 
 
 def serve(
-    door: socket.socket,
+    listener: socket.socket,
     clients: Iterable[socket.socket],
     run: Callable[[bytes], int],
     greeting: bytes,
     stop: int,
 ) -> None:
-    """Call ``run(request)`` for each of the clients that come through ``door``, in a child that is
-    in a new session and so outlives the server.
+    """Fork a child for each client and call ``run(request)`` in it.
 
-    The child sends ``greeting``, and receives the request with its standard input, output and
-    error. In the end it sends the exit code as one byte. If the client leaves before, the child
-    gets the signal ``stop``.
+    The child closes ``listener`` and starts a new session so that it can outlive the server. It
+    sends ``greeting``, receives the request along with stdin, stdout and stderr, and finally sends
+    the exit code as a single byte. If the client disconnects early, the child receives the ``stop``
+    signal.
     """
     signal.signal(signal.SIGCHLD, _reap)
     for client in clients:
-        gc.freeze()  # children then share this memory: their collectors do not write to it
+        gc.freeze()  # keep the children's garbage collectors from dirtying shared pages
         with client:
             if os.fork() == 0:
                 try:
-                    door.close()
+                    listener.close()
                     _child(client, run, greeting, stop)
                 finally:
                     os._exit(0)
 
 
 def _reap(*_: object) -> None:
-    """Wait for ended children. With SIG_IGN, their processor time would be in nobody's account."""
+    """Reap exited children. With SIG_IGN, their CPU time would not be accounted for."""
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
@@ -58,7 +58,7 @@ def _child(client: socket.socket, run: Callable[[bytes], int], greeting: bytes, 
     client.send(greeting)
     request, files, _, _ = socket.recv_fds(client, LONGEST, 3)
     if not request:
-        return  # the client has gone, or does not like the greeting
+        return  # the client disconnected or rejected the greeting
     for descriptor, file in enumerate(files):
         os.dup2(file, descriptor)
         os.close(file)
@@ -68,7 +68,7 @@ def _child(client: socket.socket, run: Callable[[bytes], int], greeting: bytes, 
             client.recv(1)
         os.kill(os.getpid(), stop)
 
-    start_new_thread(stop_with_client, ())  # clients import this module, and `threading` is slow
+    start_new_thread(stop_with_client, ())  # importing `threading` would slow down clients
     code = 1
     try:
         code = run(request)

@@ -1,4 +1,4 @@
-"""Options of the programs that run on a host, each as `python -m MODULE --config FILE`."""
+"""Common options for host programs, which run as `python -m MODULE --config FILE`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pathlib import Path
 def parser(
     module: str, doc: str | None, codes: str, example: str = "--config etc/wc.json"
 ) -> argparse.ArgumentParser:
-    """Return a parser for a program's options, with --config.
+    """Create an argument parser with the --config option.
 
-    ``codes`` explains the exit codes, except 2 for a bad configuration.
+    ``codes`` describes the program's exit codes. Code 2 (bad configuration) is added automatically.
     """
     result = argparse.ArgumentParser(
         prog=f"python -m {module}",

@@ -1,14 +1,14 @@
-"""The log of a program that runs for long: a repeated warning is logged every 5 minutes only."""
+"""Logging for daemons. A repeated warning is logged at most once every 5 minutes."""
 
 from __future__ import annotations
 
 import logging
 import time
 
-#: Seconds for which the same warning or error is not logged again.
+#: How long to suppress repeats of a warning or error.
 QUIET_SECONDS = 300.0
 #: Maximum number of messages that the filter remembers.
-REMEMBERED = 1000
+MAX_MESSAGES = 1000
 
 
 class RepeatFilter(logging.Filter):
@@ -24,13 +24,13 @@ class RepeatFilter(logging.Filter):
         text, now = record.getMessage(), time.monotonic()
         if now - self._logged.get(text, -QUIET_SECONDS) < QUIET_SECONDS:
             return False
-        if len(self._logged) >= REMEMBERED:
+        if len(self._logged) >= MAX_MESSAGES:
             self._logged.clear()
         self._logged[text] = now
         return True
 
 
 def start() -> None:
-    """Log to standard error, with time and level."""
+    """Configure logging to standard error, with timestamps and levels."""
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     logging.getLogger().handlers[0].addFilter(RepeatFilter())

@@ -1,6 +1,6 @@
-"""The answers of hosts, as hosts write them and the controller reads them, in JSON.
+"""Types for the JSON responses that hosts send to the controller.
 
-A host of an earlier version leaves out the keys that are NotRequired. A job's specification is in
+Hosts running an older version may omit the NotRequired keys. The job specification is defined in
 wc/jobs/spec.py.
 """
 
@@ -10,7 +10,7 @@ from typing import Any, NotRequired, TypedDict
 
 
 class OriginFacts(TypedDict):
-    """One origin's splits on a replica: the fields of OriginStatus (wc/crdt/status.py)."""
+    """The state of one origin's splits on a replica. See OriginStatus in wc/crdt/status.py."""
 
     total: int | None
     applied: int
@@ -25,7 +25,11 @@ class OriginFacts(TypedDict):
 
 
 class StreamFacts(TypedDict):
-    """Seconds that have ``passed``; ``seconds``: the length, or 0; ``stopped`` by end-stream."""
+    """A stream's progress.
+
+    ``passed`` is the elapsed time and ``seconds`` is the planned duration, or 0 if there is none.
+    ``stopped`` is True after `fab end-stream`.
+    """
 
     passed: float
     seconds: float
@@ -33,11 +37,14 @@ class StreamFacts(TypedDict):
 
 
 class JobFacts(TypedDict):
-    """A job as a replica and its host's driver have it.
+    """The state of a job, according to one host's replica and driver.
 
-    ``dead``: {dot: {"error"}}. ``extent``: how many words are published (wc/backends/api.py).
-    ``troubles``: why the driver and workers wait. ``dots``: by origin, the bitmap of applied or
-    retracted ones, compressed by zlib, in Base64; ``earlier_dots``: the same a moment before.
+    - ``dead``: the failed splits, as {dot: {"error": message}}.
+    - ``extent``: how many words are published (wc/backends/api.py).
+    - ``troubles``: why the driver or workers are waiting.
+    - ``dots``: a bitmap of each origin's applied or retracted dots, zlib-compressed and
+      Base64-encoded.
+    - ``earlier_dots``: the same bitmaps from a slightly earlier reading.
     """
 
     name: str
@@ -61,7 +68,11 @@ class JobFacts(TypedDict):
 
 
 class ListedJob(JobFacts):
-    """``memory``: bytes in the replica. ``files`` and ``bytes``: this origin's input."""
+    """An entry in the job list.
+
+    ``memory`` is the job's size on the replica in bytes. ``files`` and ``bytes`` describe the input
+    assigned to this host.
+    """
 
     memory: int
     files: int
@@ -69,13 +80,16 @@ class ListedJob(JobFacts):
 
 
 class HostState(TypedDict):
-    """A host's replica, and the named or latest job there.
+    """The state of a host's replica and of the requested (or latest) job.
 
-    ``error``: why it is not ``reachable``. ``refuses``: why it takes no writes, or "". ``servers``:
-    those that form the replica, if there are several. ``repair``: what background repair did
-    (wc/replication/repair_stats.py). ``unreadable``: {job: reason}. ``checkpoints``: the latest,
-    newest last. ``errors``: failures of the host's processes with each replica, by kind
-    (wc/backends/error_counts.py). ``planning``: number of files that a planning has seen.
+    - ``error``: why the replica is unreachable.
+    - ``refuses``: why the replica rejects writes, or "" if it accepts them.
+    - ``servers``: the servers that make up the replica, if there are several.
+    - ``repair``: background repair statistics (wc/replication/repair_stats.py).
+    - ``unreadable``: jobs that could not be parsed, as {job: reason}.
+    - ``checkpoints``: recent checkpoints, oldest first.
+    - ``errors``: errors seen by this host, by replica and kind (wc/backends/error_counts.py).
+    - ``planning``: the number of files scanned so far, if a job is being planned.
     """
 
     reachable: bool
@@ -95,11 +109,14 @@ class HostState(TypedDict):
 
 
 class Snapshot(TypedDict):
-    """All that `status` and the dashboard show of a host (provision/agent/snapshot.py).
+    """Everything that `status` and the dashboard show about a host (provision/agent/snapshot.py).
 
-    ``starts``: lines of supervisord's log about restarts. ``not_ready``: {program: reason}.
-    ``reaches``: the result of each probe. ``work``: the workers' logs. ``row``: the driver's latest
-    measurement. ``log``: new lines of all logs.
+    - ``starts``: the supervisord log lines about restarts.
+    - ``not_ready``: programs that are not ready, as {program: reason}.
+    - ``reaches``: the result of each connectivity probe.
+    - ``work``: the workers' activity logs.
+    - ``row``: the driver's latest measurement.
+    - ``log``: new lines from all logs.
     """
 
     at: float
@@ -116,7 +133,7 @@ class Snapshot(TypedDict):
 
 
 class Side(TypedDict):
-    """A replica before or after a repair: its ``splits``, and its ``count`` of one ``word``."""
+    """A summary of a replica before or after repair, including the count of one sample word."""
 
     splits: int
     word: str | None
@@ -127,15 +144,18 @@ class Side(TypedDict):
 class RepairResult(TypedDict):
     """The result of a read repair.
 
-    ``compared``, ``missing``, ``copied`` and ``left`` are numbers of dots; missing and copied count
-    a dot once for each replica, and targets still lack those that are left. ``lost``: dots whose
-    counts a replica had lost. ``uncounted``: splits that are on no replica yet.
-
-    ``converged``: all replicas answered, have equal digests, and lost nothing that must be counted
-    again. ``agreed``: sources and targets answered, and have equal digests. ``refused``: {replica:
-    reason} of those that answered a call with an error. ``disputed``: "JOB ORIGIN/seq" of each
-    disputed dot; ``disputed_bases``: {"job", "origin", "input"} of those inside bases. ``before``
-    and ``after``: {job: {replica: side}} of the latest jobs that differed, or of the latest job.
+    - ``compared``: the number of dots compared.
+    - ``missing``, ``copied``: the number of dots found missing and copied, summed over replicas.
+    - ``left``: the number of dots that are still missing from the targets.
+    - ``lost``: the number of dots whose counts a replica had lost.
+    - ``uncounted``: the number of splits that are not on any replica yet.
+    - ``converged``: all replicas responded with the same digest, and nothing needs recounting.
+    - ``agreed``: all sources and targets responded with the same digest.
+    - ``refused``: the replicas that returned an error, as {replica: reason}.
+    - ``disputed``: dots whose counts differ between replicas, as "JOB ORIGIN/seq".
+    - ``disputed_bases``: disputes that involve compacted dots, as {"job", "origin", "input"}.
+    - ``before``, ``after``: {job: {replica: Side}} for the most recent jobs that differed, or for
+      the latest job if none did.
     """
 
     jobs: list[str]
@@ -160,8 +180,11 @@ class RepairResult(TypedDict):
 
 
 class Words(TypedDict):
-    """``words`` with their counts on the replica of ``host``. ``applied`` and ``total`` are numbers
-    of splits that are not retracted; total is None until all manifests are sealed."""
+    """Words and their counts, read from one host's replica.
+
+    ``applied`` and ``total`` count splits, excluding retracted splits. ``total`` is None until all
+    manifests are sealed.
+    """
 
     job: str
     complete: bool
@@ -174,6 +197,6 @@ class Words(TypedDict):
 
 
 class TopWords(Words):
-    """The most frequent words, with the replica's ``digest``; earlier versions send none."""
+    """The most frequent words, plus the replica's digest (omitted by older versions)."""
 
     digest: NotRequired[str]

@@ -1,5 +1,5 @@
-"""Limits of Redis that a job could exceed."""
+"""Redis limits that a job could exceed."""
 
-#: Bytes of the largest value (`proto-max-bulk-len`). Redis cuts the connection of whoever sends
-#: more, which looks as if it had failed. So callers refuse larger values themselves.
+#: Maximum size of a value in bytes (`proto-max-bulk-len`). Redis disconnects clients that exceed
+#: it, which looks like a server failure, so callers must check the size first.
 LARGEST_VALUE = 512 << 20

@@ -1,4 +1,4 @@
-"""A host's record of who copied or adopted a job's splits, and when. It informs people alone."""
+"""A per-host log of which processes copied or adopted a job's splits, used only for reporting."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def note_adopted(folder: Path, origin: str) -> None:
 
 
 def _note(folder: Path, *row: str | int) -> None:
-    with suppress(OSError):  # the host has no folder of the job, or a full disk
+    with suppress(OSError):  # the job directory is missing, or the disk is full
         json_lines.append(folder / NAME, [(time.time(), *row)], durable=False)
 
 
 def totals(folder: Path) -> list[dict[str, Any]]:
-    """Return {"process", "action", "replica", "splits"}, one for all rows of each kind."""
+    """Return the total number of splits for each combination of process, action and replica."""
     splits: Counter[tuple[str, ...]] = Counter()
     for _, *kind, number in json_lines.read(folder / NAME):
         splits[tuple(kind)] += number

@@ -1,22 +1,22 @@
-"""The format number by which a host checks that it understands its controller.
+"""Check that a host and its controller use the same format version.
 
-Every command on a host imports this module first, so it imports nothing that takes long.
+Every host command imports this module first, so it must avoid slow imports.
 """
 
 from __future__ import annotations
 
 import os
 
-#: The format of wc.json, and of the commands on hosts with their answers. It changes when a program
-#: with the old number would misread the new format; mere additions are optional fields.
-#: provision/host/layout.py has the controller's copy.
+#: The format version of wc.json and of host commands and their responses. Increment it only if
+#: older code would misread the new format. For simple additions, use optional fields. The
+#: controller's copy is in provision/host/layout.py.
 FORMAT = 1
-#: The environment variable with the controller's number. An older controller sets none.
+#: The environment variable that holds the controller's format. Older controllers do not set it.
 VARIABLE = "FAULTLINE_FORMAT"
 
 
 def controller_mismatch() -> str:
-    """Return an error message if the controller uses another format than this host, else ""."""
+    """Return an error message if the controller's format differs from this host's, or "" if not."""
     controller = os.environ.get(VARIABLE) or str(FORMAT)
     if controller == str(FORMAT):
         return ""

@@ -1,7 +1,7 @@
-"""Each worker's log of the batches that it has counted, for `status`, summaries and charts.
+"""Per-worker logs of counted batches, used by `status`, summaries and charts.
 
-A worker appends a line for each batch. From time to time it sums up the older lines by job, so the
-file stays small. The log informs people alone: errors are ignored, and nothing is flushed.
+A worker appends one line per batch and periodically replaces older lines with per-job totals to
+keep the file small. The log is only informational, so errors are ignored and it is never synced.
 """
 
 from __future__ import annotations
@@ -16,13 +16,16 @@ import msgspec
 from wc.core import worker_files
 from wc.core.files import atomic_file
 
-#: Number of latest batches that stay by themselves, and of latest jobs whose sums stay.
+#: How many individual batches and per-job totals to keep.
 BATCHES, JOBS = 200, 100
 SUFFIX = ".work"
 
 
 class Work(NamedTuple):
-    """A batch that ``ended`` then, in seconds since the epoch; or with 0 a sum of batches."""
+    """Statistics for a batch of splits, or the total for several batches.
+
+    ``ended`` is the Unix time at which the batch finished, or 0 for a total.
+    """
 
     job: str
     ended: float = 0.0
@@ -36,7 +39,7 @@ _DECODER, _ENCODER = msgspec.json.Decoder(Work), msgspec.json.Encoder()
 
 
 class WorkLog:
-    """The log of ``worker``, such as worker-0. Only that worker writes it."""
+    """The log for one worker, such as worker-0. No other process writes to it."""
 
     def __init__(self, jobs: Path, worker: str) -> None:
         self._path = jobs / worker_files.FOLDER / f"{worker}{SUFFIX}"
@@ -54,18 +57,18 @@ class WorkLog:
 
 
 def read(jobs: Path) -> dict[str, list[Work]]:
-    """Return the logs of a host by worker, the oldest work first."""
+    """Return the log entries for each worker on this host, oldest first."""
     return {p.stem: _read(p) for p in sorted((jobs / worker_files.FOLDER).glob(f"*{SUFFIX}"))}
 
 
 def of_job(jobs: Path, job: str) -> dict[str, Work]:
-    """Return the sum of each worker that has counted for a job."""
+    """Return the totals for each worker that contributed to a job."""
     sums = {worker: totals(rows) for worker, rows in read(jobs).items()}
     return {worker: by_job[job] for worker, by_job in sums.items() if job in by_job}
 
 
 def totals(rows: Iterable[Work]) -> dict[str, Work]:
-    """Return the sum of each job; the job with the latest work is last."""
+    """Return the totals for each job, with the most recently active job last."""
     batches: dict[str, list[Work]] = {}
     for row in rows:
         batches[row.job] = batches.pop(row.job, [])
@@ -78,6 +81,6 @@ def _read(path: Path) -> list[Work]:
     rows = []
     with suppress(OSError):
         for line in path.read_bytes().splitlines():
-            with suppress(msgspec.DecodeError):  # half a line, on a full disk
+            with suppress(msgspec.DecodeError):  # a full disk can leave a partial line
                 rows.append(_DECODER.decode(line))
     return rows

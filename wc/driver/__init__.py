@@ -1,1 +1,1 @@
-"""The driver, which queues a host's splits and sees each job to its end. Runs on hosts."""
+"""The driver, which runs on each host to enqueue its splits and see jobs through to completion."""

@@ -1,4 +1,4 @@
-"""`python -m wc.driver`: the driver of one origin."""
+"""Entry point for `python -m wc.driver`, which runs a host's driver."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Periodic checkpoints: a thread of the driver, if durability is `checkpoint`.
+"""A driver thread that takes periodic checkpoints when durability is set to `checkpoint`.
 
-Redis can start checkpoints by itself, and does so while no driver runs. But it reports only the
-last one, in whole seconds.
+Redis can schedule its own checkpoints, and does so when no driver is running. However, it only
+reports on the most recent one, and only to the nearest second.
 """
 
 from __future__ import annotations
@@ -21,23 +21,25 @@ from wc.replication import checkpoints
 
 log = logging.getLogger(__name__)
 
-#: Number of times that Redis is asked for changes until a checkpoint is due.
-LOOKS = 10
-#: Maximum delay in seconds while a driver publishes: a checkpoint then takes far longer, and most
-#: of what it saves is replaced a moment later.
+#: How many times per checkpoint interval to poll Redis for changes.
+POLLS_PER_INTERVAL = 10
+#: How long a checkpoint can be postponed while the driver is publishing. A checkpoint taken during
+#: publishing is much slower, and most of what it saves is replaced moments later.
 PUBLISHING_SECONDS = 60.0
-#: Share of the time for checkpoints that are spaced by their cost. It is less with many replicas,
-#: which may share a machine, and replace each other's losses.
-SHARE = 0.03
-#: The assumed seconds to save a byte of Redis' memory, until a checkpoint of at least
-#: MEASURED_BYTES has shown them. The time of a smaller one hardly depends on its size.
+#: The fraction of time to spend on checkpoints when they are scheduled by cost. It is reduced in
+#: large clusters, where replicas may share a machine and can restore each other's data.
+TIME_FRACTION = 0.03
+#: The estimated time to save one byte, used until a checkpoint of at least MEASURED_BYTES has been
+#: timed. Smaller checkpoints are dominated by fixed costs.
 BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 
 class CheckpointLoop(threading.Thread):
-    """Takes a checkpoint ``checkpoint_seconds`` after the first unsaved change, and later if the
-    driver ``is_publishing`` then. With ``checkpoint_by_cost`` it also waits until the checkpoint
-    will take no more than its SHARE of the time."""
+    """Takes a checkpoint ``checkpoint_seconds`` after the first unsaved change.
+
+    The checkpoint is postponed while the driver is publishing. With ``checkpoint_by_cost``,
+    checkpoints are also spaced out so that they take at most TIME_FRACTION of the time.
+    """
 
     def __init__(
         self, config: Config, stop: threading.Event, is_publishing: Callable[[], bool]
@@ -46,13 +48,13 @@ class CheckpointLoop(threading.Thread):
         self._config, self._stop_event = config, stop
         self._is_publishing = is_publishing
         self._byte_seconds = BYTE_SECONDS
-        # A client of its own, so that its errors are not reported as a job's.
+        # Use a separate client so that checkpoint errors are not attributed to a job.
         self._server = own_server(config, "driver")
 
     def run(self) -> None:
         seconds = self._config.checkpoint_seconds
         changed: float | None = None  # when the first unsaved change was noticed
-        while not self._stop_event.wait(seconds / LOOKS):
+        while not self._stop_event.wait(seconds / POLLS_PER_INTERVAL):
             now = time.monotonic()
             with suppress(Unavailable):
                 if not background_save.unsaved_changes(self._server.client):
@@ -64,8 +66,10 @@ class CheckpointLoop(threading.Thread):
                     continue
                 memory = self._server.server()["used_memory"]
                 cost = memory * self._byte_seconds if self._config.checkpoint_by_cost else 0.0
-                if pacing.interval(cost / SHARE, len(self._config.replicas)) <= (now - changed):
-                    changed = now  # the checkpoint may lack what changes from now on
+                if pacing.interval(cost / TIME_FRACTION, len(self._config.replicas)) <= (
+                    now - changed
+                ):
+                    changed = now  # later changes may not make it into this checkpoint
                     self._take(memory)
         self._server.close()
 

@@ -1,12 +1,12 @@
-"""The driver: one daemon per origin, which runs the jobs submitted to its host.
+"""The driver daemon, which runs the jobs submitted to its host.
 
-A job is a folder on the host's disk (wc/jobs/folder.py). The driver runs each job without an
-outcome. It audits jobs with an outcome from time to time: a Redis that was killed before its next
-checkpoint may have lost the publication, or dead splits are to be tried again. Then the driver runs
-the job again, which needs no counting if another replica has the deltas.
+Each job is a directory on the host's disk (wc/jobs/folder.py). The driver runs every job that has
+no outcome yet. It also audits finished jobs periodically, because Redis may have lost the published
+counts in a crash, or the user may have asked to retry failed splits. In either case it resumes the
+job. Splits that another replica still has are copied rather than recounted.
 
-A host that lost its disk restores its jobs from the other replicas. Ended jobs are compacted once
-they have been idle for a while.
+If the host loses its disk, the driver restores its jobs from the other replicas. Finished jobs are
+compacted once they have been idle for a while.
 """
 
 from __future__ import annotations
@@ -40,19 +40,23 @@ from wc.replication.job_deletion import JobDeletion
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two searches for new jobs without a wake-up, and between two audits.
+#: How often to scan for new jobs (unless woken up sooner) and to audit finished jobs.
 POLL_SECONDS, AUDIT_SECONDS = 0.5, 1.0
-#: Maximum number of ended jobs in one audit.
+#: Maximum number of finished jobs to check per audit.
 AUDIT_JOBS = 20
-#: Maximum share of the processor's time for each of the two. They take longer with more jobs.
-SHARE = 0.02
+#: The fraction of CPU time that scans and audits may each use. Both get slower as jobs accumulate.
+CPU_FRACTION = 0.02
 
 
 @dataclass
 class EndedJob:
-    """An ended job. ``state`` is the published digest, ``written`` the time of the manifest file
-    (ns), ``since`` the begin of its idle time (monotonic seconds), and ``seen`` the own replica's
-    change marker at the last successful audit."""
+    """The driver's record of a finished job.
+
+    - ``state``: the published digest.
+    - ``written``: the manifest's mtime in nanoseconds.
+    - ``since``: the monotonic time at which the job became idle.
+    - ``seen``: the local replica's change marker at the last successful audit.
+    """
 
     spec: JobSpec
     state: str
@@ -63,7 +67,7 @@ class EndedJob:
 
 
 class Driver:
-    """Runs each unfinished job in a thread of its own."""
+    """Runs each unfinished job in a separate thread."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
@@ -75,11 +79,11 @@ class Driver:
         self._running: dict[str, tuple[threading.Thread, JobRun]] = {}
         self._ended: dict[str, EndedJob] = {}
         self._refused: dict[str, str] = {}  # job -> reason, as logged
-        #: The own replica's change marker when earlier jobs were last published.
+        #: The local replica's change marker at the last call to publish_earlier_jobs.
         self._published_at: tuple[Any, ...] | None = None
 
     def end(self) -> None:
-        """Make ``serve`` return soon."""
+        """Ask ``serve`` to shut down."""
         self.stop.set()
         wakeup_pipe.notify(self.config.jobs)
 
@@ -103,7 +107,7 @@ class Driver:
                 audit_at = _next_time(begun, AUDIT_SECONDS)
             notified = wakeup.wait(POLL_SECONDS)
         wakeup.close()
-        for thread, _ in list(self._running.values()):  # a copy: threads remove themselves
+        for thread, _ in list(self._running.values()):  # copy, because threads remove themselves
             thread.join()
         self.replicas.close()
 
@@ -124,7 +128,7 @@ class Driver:
                 else:
                     self._start(folder, spec)
             except (SpecError, ManifestError, OSError, ValueError, KeyError) as error:
-                # The next search tries again: the cause may pass, such as a full disk.
+                # Retry on the next scan, because the cause may be temporary (such as a full disk).
                 if self._refused.get(name) != str(error):
                     self._refused[name] = str(error)
                     log.error("%s: %s", folder.path, error)
@@ -153,7 +157,7 @@ class Driver:
         try:
             run.run(self.stop.is_set)
         except Exception:
-            # Unexpected: log it, and let the next search start the job again.
+            # Log the unexpected error and let the next scan restart the job.
             log.exception("%s: interrupted", run.spec.name)
             self.stop.wait(AUDIT_SECONDS)
         finally:
@@ -163,32 +167,36 @@ class Driver:
         return any(run.publishing for _, run in list(self._running.values()))
 
     def _delete(self) -> None:
-        """Delete jobs here that were deleted on another host."""
+        """Apply job deletions from other hosts."""
         try:
             self._deletion.run()
         except OSError as error:
             log.error("cannot remove the directory of a deleted job: %s", error)
 
     def _publish_earlier_jobs(self) -> None:
-        with suppress(Unavailable, DeltaError):  # until the marker changes, once a minute at least
+        # On failure, retry when the marker changes, which happens at least once a minute.
+        with suppress(Unavailable, DeltaError):
             if (version := self._own.version()) != self._published_at:
                 self._published_at = version
                 publish_earlier_jobs(self._own)
 
     def _audit(self) -> float:
-        """Check that a few ended jobs are still published completely. Reopen those that are not,
-        and compact idle ones. Return the processor seconds of the compactions."""
+        """Check that the published counts are still intact for a batch of finished jobs.
+
+        Jobs that fail the check are reopened, and idle jobs are compacted. Returns the CPU time
+        spent on compaction, in seconds.
+        """
         try:
             version = self._own.version()
             opened = {spec.name for spec in self._own.registry.open_jobs()}
         except Unavailable:
-            return 0.0  # until a later audit
+            return 0.0  # retry in the next audit
         due = [
             name
             for name, ended in self._ended.items()
             if ended.seen != version or self._is_idle(ended)
         ]
-        deadline = time.monotonic() + POLL_SECONDS  # new jobs wait for the end of an audit
+        deadline = time.monotonic() + POLL_SECONDS  # new jobs cannot start during an audit
         compacting = 0.0
         for job in due[:AUDIT_JOBS]:
             if time.monotonic() > deadline:
@@ -199,7 +207,7 @@ class Driver:
                 continue
             try:
                 if published := self._is_published(ended):
-                    if job in opened:  # by another host's driver, after this one had ended the job
+                    if job in opened:  # another driver reopened it after it finished here
                         self._own.registry.close(job)
                     if self._is_idle(ended):
                         begun = time.thread_time()
@@ -209,7 +217,7 @@ class Driver:
             except Unavailable:
                 published = True
             if published:
-                self._ended[job] = ended  # at the end, so that the next audit checks other jobs
+                self._ended[job] = ended  # move it to the back, so that other jobs get a turn
             else:
                 log.warning("%s: the published counts are out of date; reopening the job", job)
                 folder.reopen()
@@ -220,7 +228,7 @@ class Driver:
         return status.published == status.digest == ended.state and status.settled
 
     def _is_idle(self, ended: EndedJob) -> bool:
-        """Return True if the job is due for compaction: idle for long enough while no job runs."""
+        """Return True if the job has been idle long enough to compact and no job is running."""
         is_old = time.monotonic() - ended.since > self.config.compact_after_seconds
         return is_old and not ended.compacted and not self._running
 
@@ -229,7 +237,7 @@ class Driver:
         statuses = self.replicas.ask_all(lambda r: r.job(spec.name).status(spec.origins))
         states = [status.digest for status in statuses.values()]
         if states != [ended.state] * len(self.replicas.all):
-            return  # a replica is away, or lacks dots, and only dots of all replicas can be folded
+            return  # compaction needs every replica to be reachable and up to date
         store = self._own.job(spec.name)
         foldable = {o: bitmap.prefix(store.dot_sets(o).applied) for o in spec.origins}
         arguments = self.replicas, self._own, spec.name, spec.origins, Archive(folder.path)
@@ -243,10 +251,10 @@ class Driver:
         except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
             if not isinstance(error, BaseChanged):
                 log.error("%s: compaction failed: %s", folder.path, error)
-            ended.since = time.monotonic()  # tried again later
+            ended.since = time.monotonic()  # retry later
             return
         if folded is None:
-            return  # a replica is away, or the keeper is not ready
+            return  # a replica is unreachable, or the keeper is not ready
         # The next audit tries again if a replica has lost dots, or another driver is late.
         ended.compacted = all(store.dot_sets(o).through >= seq for o, seq in foldable.items())
         if folded:
@@ -254,6 +262,9 @@ class Driver:
 
 
 def _next_time(begun: float, seconds: float) -> float:
-    """Return when a task is due again: after ``seconds``, or later if it took more than its SHARE
-    of the processor since ``begun`` (this thread's time)."""
-    return time.monotonic() + max(seconds, (time.thread_time() - begun) / SHARE)
+    """Return when a periodic task should next run.
+
+    The usual delay is ``seconds``, but it is extended to keep the task's CPU use within
+    CPU_FRACTION. ``begun`` is the thread's CPU time when the task started.
+    """
+    return time.monotonic() + max(seconds, (time.thread_time() - begun) / CPU_FRACTION)

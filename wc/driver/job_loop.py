@@ -1,12 +1,12 @@
-"""Runs one job on one origin's driver.
+"""The driver's reconciliation loop for a single job.
 
-The driver registers the job and enqueues the origin's splits through an outbox. Then it polls until
-every dot is settled, the replicas agree, and this host's replica has published the counts. Each
-turn compares the replicas and does what is missing. So the same loop starts a job, resumes it after
-the driver died, and puts back what a Redis lost.
+The driver registers the job and enqueues its host's splits through an outbox. It then polls until
+every dot is settled, the replicas agree and the counts are published locally. Each iteration
+inspects the replicas and performs whichever steps are outstanding, so the same loop starts a job,
+resumes it after a driver crash and restores data that Redis has lost.
 
-The driver adopts origins that are away (queueing/adoption.py): their splits go through outboxes
-here. The job then ends without the replicas that are away, which catch up later.
+The driver also adopts the splits of unreachable hosts (queueing/adoption.py). The job can then
+finish without those hosts, and their replicas catch up later.
 """
 
 from __future__ import annotations
@@ -50,14 +50,14 @@ from wc.stream.windows import open_windows
 
 log = logging.getLogger(__name__)
 
-#: Seconds without any change after which a replica that lacks something is repaired.
+#: How long an incomplete replica can go without progress before it is repaired.
 STALE_SECONDS = 0.75
-#: Seconds between two rounds: turns that ask all replicas although nothing calls for it.
+#: The interval between rounds. A round is an iteration that checks all replicas unconditionally.
 ROUND_SECONDS = 0.5
 
 
 class JobRun:
-    """The driver's side of one job on one origin."""
+    """Runs one job within a host's driver."""
 
     def __init__(self, folder: JobFolder, replicas: ReplicaSet, config: Config) -> None:
         spec = folder.spec()
@@ -90,9 +90,9 @@ class JobRun:
         self._replica_stall, self._queue_stall, self._retract_stall = (
             StallTimer(pacing.interval(STALE_SECONDS, len(replicas.all))) for _ in range(3)
         )
-        self._round_at = 0.0  # when all replicas are asked next without a reason (monotonic)
-        self._agreed: object = None  # the own status and the absent hosts at the last convergence
-        self._work_seconds = 0.0  # of the present turn, for compaction and sum
+        self._round_at = 0.0  # monotonic time of the next round
+        self._agreed: object = None  # local status and unreachable hosts at the last convergence
+        self._work_seconds = 0.0  # time spent compacting and summing in this iteration
         self._report = ProgressReport(folder, replicas, self.own, spec.origins)
         self.outbox: Outbox
         self._manifest_written = 0
@@ -100,16 +100,16 @@ class JobRun:
         self._windows = open_windows(replicas, self.own, spec, folder, self._archive)
 
     def run(self, stopping: Callable[[], bool]) -> None:
-        """Run the job until its outcome is on disk, it is deleted, or ``stopping`` returns True.
+        """Run the job until it finishes, it is deleted or ``stopping`` returns True.
 
-        A failed turn is repeated.
+        Failed iterations are retried.
         """
         self._report.recorder.start()
         try:
             self._run(stopping)
         finally:
             self._report.recorder.end()
-            # The sums are large, and this object is in a cycle of references.
+            # Free the large sums now, because a reference cycle keeps this object alive.
             self._view = View(self.spec.origins)
             self._compaction.release()
             for outbox in (self.outbox, *self._adoption.outboxes.values()):
@@ -135,7 +135,7 @@ class JobRun:
             time.sleep(max(self._interval.seconds, pacing.pause(polled, len(self.spec.origins))))
 
     def _turn(self) -> bool:
-        """Do what is missing. Return True if the job has ended here."""
+        """Run one iteration of the loop. Return True if the job has finished on this host."""
         is_ending = self._end_stream()
         self._load_manifest()
         self._register()
@@ -156,14 +156,14 @@ class JobRun:
         self._compaction.run_if_due(status)
         fold_started = time.monotonic()
         if self._leadership.is_leader() and not self._compaction.has_bases_ahead:
-            self._fold()  # in small steps, so that little is left for the end
+            self._fold()  # sum incrementally, so that little work is left at the end
         fold_seconds = time.monotonic() - fold_started
         self._work_seconds = time.monotonic() - work_started
         status = self._status()
         self._report.note(status, away)
         self._interval.update(status, fold_seconds, time.monotonic())
         if not all_sent and self.spec.stream is None:
-            self._interval.shorten()  # workers empty the queue, and must not wait for more splits
+            self._interval.shorten()  # refill the queue before the workers drain it
         self._report.write()
         self._losses.add_applied(self._report.applied)
         outboxes = (self.outbox, *self._adoption.outboxes.values())
@@ -173,7 +173,7 @@ class JobRun:
             return False
         if is_ending or not all(settled) or self._recount_replaced():
             return False
-        away &= self._adoption.away()  # some may have returned during a long turn
+        away &= self._adoption.away()  # hosts may have come back during a long iteration
         state = status.comparable, away
         if is_round or (status.settled and state != self._agreed):
             self._agreed = state if self._converged(status, away) else None
@@ -181,11 +181,11 @@ class JobRun:
             return False
         dead = self._store.dead()
         if self._status().comparable != status.comparable:
-            return False  # perhaps dead splits are tried again, and would seem to be counted
+            return False  # failed splits that are being retried could look like successes
         self._end(status, away, dead)
         return True
 
-    # The beginning.
+    # Starting the job.
 
     def _load_manifest(self) -> None:
         """Read the manifest if it has changed."""
@@ -194,8 +194,8 @@ class JobRun:
             if self._manifest_written:
                 self.outbox.close()
             manifest = self.folder.manifest()
-            # The command that renamed it may not have synced the folder yet. A power cut would then
-            # take back numbers of splits that replicas know.
+            # The command that renamed the manifest may not have synced the directory yet. A power
+            # cut could then roll back split numbers that the replicas have already seen.
             atomic_file.sync_folder(self.folder.path)
             self.outbox = self._outbox(self.host, manifest)
             self._report.begin(self.outbox)
@@ -222,8 +222,7 @@ class JobRun:
         return status
 
     def _register(self) -> None:
-        """Register the job on every replica, and copy this origin's manifest there. Repeat this for
-        a replica that lost them."""
+        """Register the job and copy this host's manifest to every replica that is missing them."""
 
         def inform(replica: Replica) -> None:
             if replica.name not in self._informed or (
@@ -236,11 +235,14 @@ class JobRun:
         if len(self._informed) > before:
             self.outbox.share()
 
-    # Splits on their way.
+    # Sending and tracking splits.
 
     def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
-        """Enqueue as many splits as there is room for. Once all are enqueued, seal the manifest and
-        return True. Each round seals it again, for a replica that has lost the seal."""
+        """Enqueue as many splits as will fit, and return True once all are enqueued.
+
+        At that point the manifest is sealed. It is resealed every round in case a replica has lost
+        the seal.
+        """
         origin = status.origins[outbox.origin]
         is_sealed = origin.total is not None and origin.revision >= outbox.manifest.revision
         if (all_sent := outbox.enqueue(origin.high)) and (is_round or not is_sealed):
@@ -248,9 +250,9 @@ class JobRun:
         return all_sent
 
     def _settle(self, outbox: Outbox, own: JobStatus, stalled: bool) -> bool:
-        """Return True if all splits of an outbox are settled here. Put back lost splits.
+        """Requeue lost splits, and return True if all of the outbox's splits are settled locally.
 
-        ``stalled``: no split was settled for a while.
+        ``stalled`` means that no split has been settled recently.
         """
         status = own.origins[outbox.origin]
         if status.retracted < len(outbox.manifest.retracted()):
@@ -262,18 +264,18 @@ class JobRun:
                 self._repair([outbox.origin])
                 outbox.requeue()
             elif stalled:
-                # No worker claims the queued splits. For workers of other hosts the job may have
-                # ended, or the queue has lost its consumer group.
+                # No worker is claiming the queued splits. Either the workers on other hosts
+                # consider the job finished, or the queue has lost its consumer group.
                 self._repair([outbox.origin])
                 outbox.restore()
             return False
         return True
 
     def _retract_for_others(self, status: JobStatus) -> None:
-        """Retract dots of other origins that their drivers have not retracted after a while.
+        """Complete retractions that other hosts' drivers have left pending for too long.
 
-        Such an origin's host may be a new one, whose archive lacks the counts. This host's archive
-        may have them.
+        A replacement host starts with an empty archive, so it may be missing the counts that it
+        needs to subtract. This host's archive may still have them.
         """
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
@@ -283,10 +285,10 @@ class JobRun:
                 with suppress(ManifestError):  # the copy is damaged; the origin has the original
                     self._outbox(origin, manifest_file.unpack(copy[1])).retract()
 
-    # The end.
+    # Finishing the job.
 
     def _end_stream(self) -> bool:
-        """Cut a stream's manifest if that is due. Return True while it waits for other origins."""
+        """Finalize a stream that is ending. Return True while waiting for other hosts to stop."""
         if not isinstance(self.outbox, StreamOutbox):
             return False
         is_due = self.outbox.has_ended or self.folder.is_ending()
@@ -300,11 +302,11 @@ class JobRun:
         return manifest is None
 
     def _converged(self, own: JobStatus, away: set[str]) -> bool:
-        """Return True if all replicas that are not away have the same dots as ``own``, the status
-        to publish, and all dots are settled.
+        """Return True if all dots are settled and every replica not in ``away`` matches ``own``.
 
-        Repair what this driver is responsible for: the dots of its own origin on all replicas, and
-        the dots of all origins on its own replica.
+        ``own`` is the status that is about to be published. This also performs the repairs that
+        this driver is responsible for: its own dots on all replicas, and all dots on the local
+        replica.
         """
         statuses = self.replicas.ask_all(
             lambda replica: replica.job(self.spec.name).status(self.spec.origins)
@@ -322,7 +324,7 @@ class JobRun:
         digests = {status.digest for status in statuses.values()}
         settled = all(self._is_settled(status) for status in statuses.values())
         missing = self.replicas.by_name.keys() - statuses.keys()
-        # The own replica may have more dots than ``own``, which was read earlier.
+        # The local replica may have gained dots since ``own`` was read.
         return settled and digests == {own.digest} and missing <= away
 
     def _is_settled(self, status: JobStatus) -> bool:
@@ -330,14 +332,16 @@ class JobRun:
         return status.settled and all(o.revision >= revision for o in status.origins.values())
 
     def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
-        """Return True if this host's replica differs from another, in dots or in metadata, and has
-        stopped changing. The other origins' drivers may have ended the job, and then do not repair
-        it."""
+        """Return True if the local replica differs from another replica and is not catching up.
+
+        Both dots and metadata are compared. The other drivers may have already finished the job, in
+        which case they will not repair this replica.
+        """
         differs = any(status.comparable != own.comparable for status in statuses.values())
         return self._replica_stall.expired((differs, own.digest), time.monotonic()) and differs
 
     def _recount(self, disputed: list[str]) -> None:
-        """Unapply disputed dots on all replicas, so that their splits are counted again."""
+        """Remove disputed dots from all replicas so that their splits are recounted."""
         log.error(
             "%s: recounting splits whose counts differ between replicas: %s",
             self.spec.name, ", ".join(disputed),
@@ -346,7 +350,7 @@ class JobRun:
         self.replicas.ask_all(lambda replica: replica.job(self.spec.name).unapply(self.host, seqs))
 
     def _recount_replaced(self) -> bool:
-        """Have files counted again that were replaced meanwhile. Return True if there are any."""
+        """Schedule a recount of files replaced during the job. Return True if there are any."""
         seqs = self._replaced.recount() if self.spec.has_deltas and not self.spec.tasks else []
         self._losses.forget(seqs)
         return bool(seqs)
@@ -355,7 +359,7 @@ class JobRun:
         job, copies = self.spec.name, not self.spec.manual_repair
         report = Repair(self.replicas, job, origins, archive=self._archive, copies=copies).run()
         if not copies:
-            self._interval.lengthen()  # the job may wait for a person
+            self._interval.lengthen()  # the job may be waiting for a manual repair
         if report.copied:
             log.info("%s: copied %s between replicas", job, plural(report.copied, "split"))
             losses.add(self.folder.path, "driver", copied=report.copied)
@@ -363,7 +367,7 @@ class JobRun:
         return report
 
     def _publish(self, status: JobStatus) -> bool:
-        """Publish the counts. Return False while another driver adds them up, else True."""
+        """Publish the counts. Return False if the totals are not available yet."""
         if status.published == status.digest:
             return True
         if not self.spec.has_deltas:
@@ -390,8 +394,10 @@ class JobRun:
         return True
 
     def _sum(self, status: JobStatus) -> Sum | None:
-        """Return the sum of all counts, or of those to publish; None while the sum leader has not
-        offered it, or if this replica has lost counts."""
+        """Return the job's totals, possibly limited to the words that will be published.
+
+        Returns None while waiting for the sum leader, or if this replica has lost counts.
+        """
         if self._leadership.is_follower():
             if (offered := self._leadership.take(status.digest)) is not None:
                 self._counted = time.time()
@@ -404,14 +410,17 @@ class JobRun:
             return None
         view = self._view
         self._counted = time.time()
-        if self._status().digest == status.digest:  # so the view has exactly the dots of ``status``
+        if self._status().digest == status.digest:  # the view matches ``status`` exactly
             with self._leadership.summing():
                 return self._leadership.offer(status.digest, view.tally, self.spec.publish)
         return Sum(view.tally, len(view.tally))
 
     def _fold(self) -> bool:
-        """Add new dots to the sum. Return False if this replica had lost the counts of some; they
-        are unapplied then, so that they are repaired."""
+        """Add newly applied dots to the running sum.
+
+        Returns False if this replica has lost the counts for any dots. Those dots are marked as
+        unapplied so that repair restores them.
+        """
         with self._leadership.summing():
             self._view.refresh(self._store)
         for origin in self._view.incomplete:
@@ -429,12 +438,12 @@ class JobRun:
         extent = self._store.extent()
         end = {"counted": self._counted, "ended": time.time(), "away": sorted(away)}
         if manifest.revision:
-            end["began"] = self._manifest_written / 1e9  # else it began when the job was created
+            end["began"] = self._manifest_written / 1e9  # otherwise, the creation time is used
         first = self.folder.first_end(manifest.revision)
         outcome: dict[str, Any] = {
             **self._report.size,
             **end,
-            # A job that is published again ends again; its first end gives its time.
+            # A republished job finishes more than once. Its duration is based on the first time.
             "first": end if first is None else first,
             "job": self.spec.name,
             "revision": manifest.revision,
@@ -446,15 +455,15 @@ class JobRun:
             "losses": losses.total(self.folder.path),
             "repairs": repairs.totals(self.folder.path),
             "state": status.digest,
-            "published": extent and extent._asdict(),
+            "published": extent._asdict() if extent else None,
             "seconds": time.time() - self._started,
             "latency_median": latencies[len(latencies) // 2] if latencies else None,
             "latency_max": latencies[-1] if latencies else None,
         }
         self._report.write()
-        if isinstance(manifest, StreamManifest):  # without the dropped splits
+        if isinstance(manifest, StreamManifest):  # exclude dropped splits
             outcome |= {**self._report.committed, "shed": shed, "unsent": manifest.unsent}
-        self._report.recorder.record()  # before the outcome shows others that the job has ended
+        self._report.recorder.record()  # take a final sample before the job appears finished
         self.folder.write_outcome(outcome)
         with suppress(Unavailable):  # the driver's audit closes it later
             self.own.registry.close(self.spec.name)

@@ -1,13 +1,12 @@
-"""Restores a host's job folders from the replicas, after the host lost its disk or was replaced.
+"""Restore job directories from the replicas after a host loses its disk or is replaced.
 
-Every replica has each job's specification, and the manifests of all origins. If the driver's host
-is an origin of a job and has no folder for it, the driver makes the folder from these. It then runs
-the job like any other: it brings its replica up to date and publishes the counts. If the
-folder is prepared, the job's start was interrupted after another origin's activation: the driver
-activates it.
+Every replica stores each job's specification and all of its manifests. If this host is one of a
+job's origins but has no directory for it, the driver recreates the directory from those copies and
+runs the job as usual. If the job is prepared but not active, the controller was interrupted after
+activating it on another host, so the driver just activates it.
 
-A host that joined the cluster after a job's start is no origin of it, so no job loop runs for it
-there. Repair gives its replica all dots, and the driver publishes their sum.
+A host that joined the cluster after a job started is not one of its origins and does not run the
+job loop. Its replica receives the dots through repair, and its driver publishes the totals.
 """
 
 from __future__ import annotations
@@ -30,21 +29,25 @@ log = logging.getLogger(__name__)
 
 
 def restore(replicas: ReplicaSet, config: Config) -> list[str]:
-    """Make the missing job folders, and return the jobs' names. Never raises for a lost replica."""
+    """Recreate missing job directories and return the job names. Skips unreachable replicas."""
     restored = []
     deleted = tombstones.read(config.jobs)
     jobs = known_jobs(replicas)
     for spec in {spec.name: spec for specs in jobs.values() for spec in specs}.values():
         folder = JobFolder(config.jobs / spec.name)
-        # An inactive folder may exist: one that was left incomplete, or one of the same job that a
-        # command is preparing here.
+        # The directory may exist but be inactive, either because it was left incomplete or because
+        # a command is still preparing the job.
         missing = config.host in spec.origins and not folder.is_active()
-        if missing and spec.name not in deleted and _make(replicas, folder, spec, config.host):
+        if (
+            missing
+            and spec.name not in deleted
+            and _restore_job(replicas, folder, spec, config.host)
+        ):
             restored.append(spec.name)
     return restored
 
 
-def _make(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: str) -> bool:
+def _restore_job(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: str) -> bool:
     with suppress(OSError, SpecError):  # this job is not prepared here
         folder.activate(spec.created)
         return True
@@ -69,7 +72,7 @@ def _make(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: str) -> 
 
 
 def publish_earlier_jobs(own: Replica) -> None:
-    """Publish each settled job of which the replica's host is no origin. Raises Unavailable."""
+    """Publish settled jobs that started before this host joined. Raises Unavailable."""
     for spec in own.registry.jobs():
         if own.name in spec.origins or not spec.has_deltas:
             continue
@@ -79,7 +82,7 @@ def publish_earlier_jobs(own: Replica) -> None:
             continue
         view = View(spec.origins)
         view.refresh(store)
-        if store.status(spec.origins).digest == status.digest:  # else a later call publishes it
+        if store.status(spec.origins).digest == status.digest:  # otherwise, try again later
             words = len(view.tally)
             store.publish(own.name, view.tally, status.digest, spec.publish, words)
             log.info("%s: published the counts (this host joined after the job started)", spec.name)

@@ -1,11 +1,12 @@
-"""Counts the lost splits of one origin: those that were applied and are on no replica any more.
+"""Track splits that were committed but have since been lost from every replica.
 
-A Redis that is killed returns to its last checkpoint. Repair copies the dots that other replicas
-have; workers count the other splits again. A worker cannot know that such a split was counted
-before: the queue may have returned to the checkpoint too, or the driver enqueues the split as if it
-were new. So the driver remembers the applied dots that it saw, without retracted ones, which are
-never counted again. It misses a split that is applied and lost between two updates, or applied
-again before the next update.
+When Redis is killed, it rolls back to its last checkpoint. Repair copies whatever the other
+replicas still have, and workers recount the rest. Workers cannot tell that a split was counted
+before, because the queue either rolled back too or received the split again as if it were new.
+
+The driver therefore remembers which dots it has seen applied, excluding retracted dots, which are
+never recounted. A loss goes unnoticed if the split is both applied and lost, or both lost and
+reapplied, between two updates.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 class LostSplitCounter:
-    """Counts the lost splits of one revision of a job's manifest."""
+    """Counts lost splits for one revision of a job's manifest."""
 
     def __init__(
         self, replicas: ReplicaSet, folder: JobFolder, origin: str, manifest: Manifest
@@ -36,21 +37,21 @@ class LostSplitCounter:
         self._seen = _applied_at_end(folder, origin, manifest)
 
     def add_applied(self, applied: bytes) -> None:
-        """Remember applied dots, a bitmap without retracted ones."""
+        """Remember a bitmap of applied dots. It must not include retracted dots."""
         self._seen = bitmap.union([self._seen, applied])
 
     def forget(self, seqs: Iterable[int]) -> None:
-        """Do not take these splits for lost, which are counted again on purpose."""
+        """Forget splits that are being recounted deliberately, so they are not reported as lost."""
         marks = bytearray()
         for seq in seqs:
             bitmap.add(marks, seq)
         self._seen = bitmap.difference(self._seen, marks)
 
     def update(self, status: OriginStatus, away: set[str]) -> None:
-        """Record lost splits, if the own replica has fewer dots than it had.
+        """Check for lost splits if the local replica has fewer dots than before.
 
-        Splits do not count as lost while a replica does not answer that may have them, unless it is
-        ``away``.
+        An unresponsive replica may still have the splits, so nothing is recorded until it responds
+        or is listed in ``away``.
         """
         if status.live_applied >= bitmap.count(self._seen):
             return
@@ -66,7 +67,7 @@ class LostSplitCounter:
 
 
 def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes:
-    """Return the dots that were applied when the job last ended here; none if it never has."""
+    """Return the dots that were applied when the job last finished on this host, if it ever did."""
     ended = folder.earlier_outcome(manifest.revision)
     if ended is None or "dead" not in ended:
         return b""

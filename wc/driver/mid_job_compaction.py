@@ -1,4 +1,4 @@
-"""The decision when a running job is compacted. The remaining deltas are folded after the job."""
+"""Decide when to compact a running job. Any remaining deltas are compacted after it finishes."""
 
 from __future__ import annotations
 
@@ -19,20 +19,21 @@ from wc.replication.bases.shared_compaction import SharedCompaction
 
 log = logging.getLogger(__name__)
 
-#: All deltas together may take 1/MEMORY_PARTS of a Redis' memory. Bases and folds need the rest.
+#: Deltas may use up to 1/MEMORY_PARTS of Redis's memory. The rest is for bases and compaction.
 MEMORY_PARTS = 4
-#: Maximum bytes of a stream's deltas before they are folded. A stream has no end, and every
-#: checkpoint saves all its deltas, so they are folded sooner than those of other jobs.
+#: Compact a stream's deltas when they reach this size. The threshold is lower than for other jobs
+#: because a stream can run indefinitely and every checkpoint has to save all of its deltas.
 STREAM_BYTES = 2 << 20
-#: Seconds from one step to the next; the same after an error, or a stream's step without effect.
+#: The normal interval between steps, and the delay after an error or an unproductive stream step.
 STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 
 
 class MidJobCompaction:
-    """One driver's part in the compaction of a running job.
+    """Performs one driver's share of the compaction while a job is running.
 
-    An origin gets a new base whenever its deltas exceed ``max_bytes``, or less if the Redis has
-    little memory. A base costs more the larger it is, so the deltas must also exceed its size.
+    An origin's deltas are merged into a new base when they exceed ``max_bytes``, or sooner if Redis
+    is short of memory. Large bases are expensive to rewrite, so the deltas must also be larger than
+    the current base.
     """
 
     def __init__(
@@ -42,14 +43,14 @@ class MidJobCompaction:
         self._store = own.job(spec.name)
         self._shared = SharedCompaction(replicas, own, spec.name, spec.origins, archive)
         self._max_bytes = min(max_bytes, STREAM_BYTES) if spec.stream else max_bytes
-        self._memory: int | None = None  # the Redis' limit; 0 is none
-        self._mean = 0.0  # bytes of a delta
+        self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
+        self._mean = 0.0  # average delta size in bytes
         self._step_at = 0.0  # monotonic seconds
-        #: True if bases will replace deltas before the job ends, so that a sum should wait.
+        #: True if another compaction is expected during the job, in which case summing should wait.
         self.has_bases_ahead = False
 
     def run_if_due(self, status: JobStatus) -> None:
-        """Do what the next bases need. Raises Unavailable, DeltaError."""
+        """Run the next compaction step if it is due. Raises Unavailable or DeltaError."""
         if time.monotonic() < self._step_at:
             return
         pause = STEP_SECONDS
@@ -64,13 +65,13 @@ class MidJobCompaction:
             pause = RETRY_SECONDS
         except (OSError, sqlite3.Error, BaseTooLarge) as error:
             log.error("%s: compaction failed: %s", self._spec.name, error)
-            # A later base would be larger.
+            # Bases only grow, so there is no point in retrying after BaseTooLarge.
             pause = math.inf if isinstance(error, BaseTooLarge) else RETRY_SECONDS
             self.has_bases_ahead = False
         self._step_at = time.monotonic() + pause
 
     def release(self) -> None:
-        """Free the memory of the next base."""
+        """Free the memory used to build the next base."""
         self._shared.release()
 
     def _fold(self, limits: dict[str, int]) -> int | None:
@@ -90,8 +91,11 @@ class MidJobCompaction:
         return compact(*arguments, drops_when_full=True) or 0
 
     def _limits(self, status: JobStatus) -> dict[str, int]:
-        """Return the origins that will get another base during the job, each with the number of
-        deltas at which it is due. None is due when less than half as many are still to come."""
+        """Return the number of deltas that triggers compaction for each origin.
+
+        An origin is omitted if it will not reach its threshold, or if the job will be nearly
+        finished by then (less than half that many deltas remaining).
+        """
         origins = status.origins
         if self._memory is None:
             self._memory = int(self._own.server().get("maxmemory", 0))
@@ -103,7 +107,7 @@ class MidJobCompaction:
         for name, origin in origins.items() if self._mean else ():
             base_bytes = self._store.base_bytes(name) if origin.through else 0
             limit = math.ceil(max(max_bytes, base_bytes) / self._mean)
-            # The deltas that come after those up to the limit; of any origin, if this one has all.
+            # Deltas expected after the threshold. If this origin is done, use the slowest origin.
             beyond = _unfolded(origin) + (_remaining(origin) or longest) - limit
             if (
                 _unfolded(origin) + _remaining(origin) >= limit
@@ -118,5 +122,5 @@ def _unfolded(origin: OriginStatus) -> int:
 
 
 def _remaining(origin: OriginStatus) -> int:
-    """Return the number of deltas still to come. Until that is known, guess as many as so far."""
+    """Return the number of deltas still to come. If unknown, assume the job is halfway done."""
     return origin.applied if origin.total is None else origin.unsettled

@@ -1,4 +1,4 @@
-"""The interval between a driver's polls of a job, and a timer for stalls. Does no I/O."""
+"""The driver's adaptive poll interval, and a timer that detects stalls."""
 
 from __future__ import annotations
 
@@ -6,19 +6,21 @@ from collections.abc import Hashable
 
 from wc.crdt.status import JobStatus
 
-#: Minimum and maximum seconds between two polls. Each pause is GROWTH times as long as the one
-#: before.
+#: The minimum and maximum poll interval in seconds, and its growth factor per poll.
 SHORTEST, LONGEST, GROWTH = 0.02, 0.25, 1.5
-#: Maximum seconds until the next poll while a worker or another driver is about to finish.
+#: The maximum interval when a worker or another driver is about to finish.
 SHORT_POLL_SECONDS = 0.1
-#: Back off after a slow fold: folding many deltas in one call costs half as much per delta. A fold
-#: of SLOW_FOLD seconds is followed by a pause of BACK_OFF seconds.
+#: If a fold takes at least SLOW_FOLD seconds, pause for BACK_OFF seconds. This lets deltas
+#: accumulate, and folding them in bulk costs half as much per delta.
 SLOW_FOLD, BACK_OFF = 0.05, 0.4
 
 
 class PollInterval:
-    """The ``seconds`` until the next poll. They grow from poll to poll, and shrink near the job's
-    end, so that little is left to fold and the driver sees the end at once."""
+    """A poll interval that grows over time and shrinks as the job nears completion.
+
+    Polling faster near the end leaves fewer deltas for the final sum, and lets the driver notice
+    promptly when the job is done.
+    """
 
     def __init__(self, started: float) -> None:
         self._started = started
@@ -26,21 +28,21 @@ class PollInterval:
         self.seconds = SHORTEST
 
     def update(self, status: JobStatus, fold_seconds: float, now: float) -> None:
-        """Set the interval after a poll that read ``status`` and folded for ``fold_seconds``."""
+        """Adjust the interval based on the job's progress and how long the last fold took."""
         self.seconds = (
             BACK_OFF if fold_seconds >= SLOW_FOLD else min(LONGEST, GROWTH * self.seconds)
         )
         total = sum(origin.total or 0 for origin in status.origins.values())
         if 0 < status.applied < total:
             remaining = (now - self._started) * (total - status.applied) / status.applied
-            # The next poll should end halfway to the job's end.
+            # Aim to finish the next poll halfway through the remaining time.
             self.seconds = max(SHORTEST, min(self.seconds, (remaining - fold_seconds) / 2))
         if status.settled and not self._settled:
             self.seconds = SHORTEST  # the other replicas will have all dots in a moment
         self._settled = status.settled
 
     def lengthen(self) -> None:
-        """Set the longest interval, after a failed poll."""
+        """Back off to the maximum interval, for example after a failed poll."""
         self.seconds = LONGEST
 
     def shorten(self) -> None:
@@ -49,7 +51,7 @@ class PollInterval:
 
 
 class StallTimer:
-    """A timer that expires each time a value has not changed for another ``seconds``."""
+    """A timer that fires every ``seconds`` for as long as a value stays unchanged."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds

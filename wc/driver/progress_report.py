@@ -1,4 +1,4 @@
-"""A driver's reports on a job: its progress for people, and a record for timelines."""
+"""Report a job's progress to the user and record samples for timelines."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = logging.getLogger(__name__)
 
 
 class ProgressReport:
-    """Reports on one job by the driver on the host of the replica ``own``."""
+    """Writes one driver's progress reports for a job."""
 
     def __init__(
         self, folder: JobFolder, replicas: ReplicaSet, own: Replica, origins: Sequence[str]
@@ -32,25 +32,26 @@ class ProgressReport:
         self.recorder = Recorder(folder, own, origins, self._figures)
 
     def begin(self, outbox: Outbox) -> None:
-        """Report on this outbox from now on. Each revision of the job's files has one."""
+        """Start reporting on a new outbox. Each manifest revision has its own outbox."""
         progress = ProgressReader(outbox.origin, outbox.manifest)
-        with suppress(Unavailable):  # after a record of zero, a timeline would draw all files again
+        # Read the progress now. A sample of zero would make the timeline count every file twice.
+        with suppress(Unavailable):
             progress.read(self._store)
         self._outbox, self._progress = outbox, progress
 
     @property
     def applied(self) -> bytes:
-        """The applied dots in the last report, without those of retracted files."""
+        """The applied dots as of the last report, excluding retracted dots."""
         return self._progress.applied
 
     @property
     def size(self) -> dict[str, Any]:
-        """Origin, splits and bytes."""
+        """The origin's name and the size of its input in splits and bytes."""
         return self._progress.size
 
     @property
     def committed(self) -> dict[str, int]:
-        """Files and bytes that were counted, as in the last report."""
+        """The number of files and bytes counted as of the last report."""
         return {"files": self._progress.inputs, "bytes": self._progress.counted}
 
     def write(self, **changes: str) -> None:
@@ -58,12 +59,11 @@ class ProgressReport:
         self._write(self._progress.read(self._store) | changes)
 
     def write_failure(self, error: Unavailable) -> None:
-        """Write that the own replica does not answer."""
+        """Report that the local replica is not responding."""
         self._write(self.size | {"phase": "unreachable"}, error)
 
     def _write(self, progress: dict[str, Any], failure: Unavailable | None = None) -> None:
-        """Write the progress, with the reasons why this host's driver and workers wait:
-        {"troubles": {name: reason}}."""
+        """Write the progress file, including any reasons why the driver or workers are waiting."""
         replicas = self._replicas.failure_reasons()
         if failure is not None:
             replicas.setdefault(failure.replica, failure.reason)
@@ -77,14 +77,14 @@ class ProgressReport:
             self._folder.write_progress(
                 progress | {"troubles": troubles, "sample": self.recorder.latest}
             )
-        except OSError as error:  # a full disk keeps nobody from counting
+        except OSError as error:  # a full disk must not stop the job
             log.warning("%s: %s", self._folder.name, error)
 
     def note(self, own: JobStatus, away: set[str]) -> None:
-        """Record the own replica's high-water mark, and the origins that the job waits for.
+        """Record the local high-water mark and which hosts are holding up the job.
 
-        These are away, and have not sealed the present revision on the own replica. Only such an
-        origin can tell if it has activated that revision.
+        A host holds up the job if it became unreachable before sealing the current revision on the
+        local replica. No other host can confirm whether it activated that revision.
         """
         self._high = own.origins[self._host].high
         revision, job = self._outbox.manifest.revision, self._folder.name
@@ -102,9 +102,9 @@ class ProgressReport:
         self._unconfirmed = unconfirmed
 
     def _figures(self) -> dict[str, Any]:
-        """Return the job's figures for its recorder."""
+        """Return the job's current metrics for the recorder."""
         figures, committed = self._outbox.figures(), self._progress.inputs
         injected = self._outbox.manifest.inputs_until(self._high)
         in_flight = {"injected": injected, "in_flight": max(0, injected - committed)}
         row = {**in_flight, **figures, "committed": committed, "bytes": self._progress.counted}
-        return row | {"injected": max(row["injected"], committed)}  # a new injector begins at 0
+        return row | {"injected": max(row["injected"], committed)}  # a new injector starts at 0

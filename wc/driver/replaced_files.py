@@ -1,8 +1,8 @@
-"""Finds files that were replaced between the counts of their splits, and has them counted again.
+"""Detect and recount files that were replaced partway through being counted.
 
-Workers notice another size or modification time. The inode's change time tells of other cases
-(wc/inputs/replaced.py). It is compared with the one before the first split was enqueued, so clocks
-do not matter.
+Workers detect changes in size or mtime. This module catches the remaining cases by checking ctime
+(wc/inputs/replaced.py). It compares against the ctime from before the first split was enqueued, so
+clock skew does not matter.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ from wc.jobs.manifests.manifest import InputFile, Manifest
 
 log = logging.getLogger(__name__)
 
-#: Maximum number of times that a file is counted again, as some may change all the time.
-RECOUNTS = 3
+#: Limit the recounts per file, because some files change constantly.
+MAX_RECOUNTS = 3
 
 
 class ReplacedFiles:
-    """The files of more than one split in ``manifest``, which belongs to ``origin``.
+    """Detects replacement of the files in ``manifest`` that span more than one split.
 
-    ``mixed``: {first split: error} of files that are not counted again, as some of their counts are
-    in a base, or after RECOUNTS times; as in ResultStore.dead.
+    A file cannot be recounted if some of its splits are already compacted, or if it has reached
+    MAX_RECOUNTS. Such files are listed in ``mixed`` as {first split: error}, the format used by
+    ResultStore.dead.
     """
 
     def __init__(self, replicas: ReplicaSet, job: str, origin: str, manifest: Manifest) -> None:
@@ -36,7 +37,7 @@ class ReplacedFiles:
         self.mixed: dict[str, dict[str, str]] = {}
 
     def recount(self) -> list[int]:
-        """Unapply the splits of files that were replaced after the last call, and return them."""
+        """Discard the counts of files replaced since the last call, and return their splits."""
         replaced = []
         for file, before in self._changed.items():
             if (changed := inode_changed_ns(file)) not in (0, before):
@@ -49,7 +50,7 @@ class ReplacedFiles:
         seqs: list[int] = []
         for file in replaced:
             splits = self._splits[file]
-            if splits[0] > folded and self._recounts[file] < RECOUNTS:
+            if splits[0] > folded and self._recounts[file] < MAX_RECOUNTS:
                 self._recounts[file] += 1
                 seqs += splits
                 continue

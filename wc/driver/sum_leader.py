@@ -1,10 +1,10 @@
-"""The sum leader: one driver folds all of a job's deltas, and the other drivers take its sum.
+"""Choose one driver, the sum leader, to add up a job's deltas on behalf of all drivers.
 
-Folding a job takes a driver about a third of the time that counting it takes all workers, and every
-driver gets the same sum. So the origins that answer agree on a leader, without messages. The leader
-offers its sum on its own replica, with the digest of the dots in it. Only a driver whose replica
-has the same digest takes the sum. If the leader shows no sign of work, a driver folds for itself:
-that costs only time.
+Summing takes a driver about a third as long as the workers take to count, and every driver would
+get the same result. The reachable origins therefore pick a leader deterministically, without
+exchanging messages. The leader stores the sum on its replica along with the digest of the dots it
+covers, and other drivers use it only if their digest matches. If the leader stops sending
+heartbeats, each driver computes the sum itself, which is slower but still correct.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ from wc.driver.poll_interval import StallTimer
 
 log = logging.getLogger(__name__)
 
-#: Seconds for which a driver whose replica has all dots waits for the leader's sum, or for a sign
-#: that the leader works on it; and seconds between two such signs.
+#: How long an up-to-date driver waits for the leader's sum or heartbeat, and the heartbeat
+#: interval.
 SUM_TIMEOUT, BEAT_SECONDS = 5.0, 1.0
-#: Minimum bytes of a job's deltas and bases for which drivers wait for the leader's sum. Each
-#: driver folds fewer bytes faster itself.
+#: Wait for the leader only if the deltas and bases are at least this large. Smaller jobs are faster
+#: to sum locally.
 LEADER_BYTES = 8 << 20
-#: If a job publishes at most this many words, the leader offers only these, which is faster.
+#: If a job publishes at most this many words, the leader saves time by sharing only those words.
 FEW_WORDS = 131_072
 
 
 class Sum(NamedTuple):
-    """The counts of all words or of the most frequent ones, and the number of all words."""
+    """A job's totals (possibly only for the top words) and its number of distinct words."""
 
     tally: Tally
     distinct: int
 
 
 class SumLeadership:
-    """The sum leader of a job, and its offer, as the host of the replica ``own`` sees them."""
+    """Determines a job's sum leader, and shares or fetches the leader's sum."""
 
     def __init__(
         self, replicas: ReplicaSet, own: Replica, job: str, origins: Sequence[str]
@@ -53,15 +53,17 @@ class SumLeadership:
         self._own = own
         self._job = job
         self._ranked = sorted(origins, key=lambda origin: _rank(job, origin))
-        self._patience = StallTimer(SUM_TIMEOUT)
+        self._leader_stall = StallTimer(SUM_TIMEOUT)
 
     def is_leader(self) -> bool:
-        """Return True if this host leads: it is the first in the job's order that answers."""
+        """Return True if this host is the highest-ranked reachable origin for the job."""
         return self._leader().name == self._own.name
 
     def is_follower(self) -> bool:
-        """Return True if another host leads, and the counts are large enough to wait for its sum.
-        Raises Unavailable."""
+        """Return True if another host is the leader and the job is large enough to wait for it.
+
+        Raises Unavailable.
+        """
         if self.is_leader():
             return False
         store = self._own.job(self._job)
@@ -72,7 +74,7 @@ class SumLeadership:
 
     @contextmanager
     def summing(self) -> Iterator[None]:
-        """Keep the other drivers waiting for as long as the block takes."""
+        """Send heartbeats while the block runs, so that the other drivers keep waiting."""
         done = threading.Event()
 
         def beat() -> None:
@@ -89,11 +91,11 @@ class SumLeadership:
             thread.join()
 
     def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
-        """Offer the sum of the dots with the digest ``state``, if this host leads and another one
-        answers. Return the sum to publish.
+        """Return the sum to publish, and share it with the other drivers if this is the leader.
 
-        ``limit`` is the number of words to publish, 0 for all. If it is small, the sum has only
-        these words, which are also faster to sort. Raises Unavailable.
+        ``state`` is the digest of the dots in the sum. ``limit`` is the number of words to publish,
+        or 0 for all. With a small limit, the shared sum contains only the top words, which also
+        makes it faster to sort. Raises Unavailable.
         """
         total = Sum(tally, len(tally))
         if self.is_leader() and len(self._replicas.available()) > 1:
@@ -101,20 +103,20 @@ class SumLeadership:
                 total = Sum(tally.first(limit), total.distinct)
             try:
                 self._own.job(self._job).offer_sum(state, total.tally.pack(), total.distinct)
-            except Rejected as error:  # perhaps no free memory: the other drivers fold
+            except Rejected as error:  # probably out of memory, so the others sum locally
                 log.warning("%s: cannot share the totals with other drivers: %s", self._job, error)
         return total
 
     def withdraw(self) -> None:
-        """End the offer after a moment, in which other drivers can finish reading it.
+        """Expire the shared sum after a short grace period for drivers that are still reading it.
 
-        Later drivers fold for themselves. Otherwise the offer would expire long after the job's
-        last change, and cause another checkpoint. Raises Unavailable.
+        Otherwise it would expire long after the job finished and trigger an extra checkpoint.
+        Drivers that miss it compute the sum themselves. Raises Unavailable.
         """
         self._own.job(self._job).withdraw_sum()
 
     def take(self, state: str) -> Sum | None:
-        """Return the leader's sum of the dots with the digest ``state``; None without an offer."""
+        """Fetch the leader's sum for the digest ``state``, or return None if there is none."""
         leader = self._leader()
         try:
             offered = leader.job(self._job).offered_sum(state)
@@ -132,7 +134,7 @@ class SumLeadership:
         return Sum(tally, distinct)
 
     def is_late(self, state: str) -> bool:
-        """Return True if the driver should stop waiting for the leader's sum of this ``state``."""
+        """Return True if the driver should stop waiting for the leader's sum."""
         try:
             leader = self._leader()
             working, beats = (
@@ -141,7 +143,7 @@ class SumLeadership:
             )
         except Unavailable:
             return True
-        return not working or self._patience.expired((state, beats), time.monotonic())
+        return not working or self._leader_stall.expired((state, beats), time.monotonic())
 
     def _leader(self) -> Replica:
         ranked = (self._replicas.by_name[origin] for origin in self._ranked)
@@ -149,6 +151,8 @@ class SumLeadership:
 
 
 def _rank(job: str, origin: str) -> bytes:
-    """Return an origin's rank for a job, by rendezvous hashing (Thaler and Ravishankar, 1998): jobs
-    have different orders, so that different hosts lead."""
+    """Rank an origin using rendezvous hashing (Thaler and Ravishankar, 1998).
+
+    Each job gets a different order, which spreads leadership across the hosts.
+    """
     return hashlib.sha1(f"{job}/{origin}".encode(), usedforsecurity=False).digest()

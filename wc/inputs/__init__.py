@@ -1,1 +1,1 @@
-"""Find input files, and read their splits. Runs on hosts, and wherever map-reduce runs."""
+"""Find input files and read their splits. Used on hosts and by all map-reduce engines."""

@@ -1,7 +1,7 @@
-"""The examination of a file's beginning, before a job with it exists.
+"""Check the first few kilobytes of each input file before a job is created.
 
-A file that is no UTF-8 text is refused with the cause and the remedy: other programs can read the
-converted copy, too.
+Files that are not UTF-8 text are rejected with instructions for converting them. Conversion is left
+to the user so that other programs can read the converted copy too.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from wc.inputs.not_utf8 import conversion, not_utf8
 from wc.jobs.manifests.splits import Compression
 from wc.text.charset import is_wide, likely_encoding
 
-#: Number of first bytes that are examined.
+#: How many bytes to examine at the start of a file.
 BYTES = 4096
-#: Maximum number of decompressed bytes of a smaller file that are checked.
+#: How much to decompress when checking a compressed file that is smaller than BYTES.
 SMALL_BYTES = 1 << 20
 
 _SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
-#: Formats by the first bytes, with what the file is and what to do; the first that matches counts.
+#: Signatures of unsupported formats, with their error messages. The first match wins.
 _FORMATS = tuple(
     (re.compile(start, re.DOTALL), text)
     for start, text in (
@@ -44,7 +44,7 @@ _FORMATS = tuple(
         ),
     )
 )
-#: Beginnings of formats that may look like text.
+#: Signatures of formats that can be mistaken for text.
 _ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh")
 _MARKS = (
     (b"\xff\xfe\0\0", "UTF-32"),
@@ -57,25 +57,25 @@ _MARKS = (
 def _tweets_refusal(path: str, kind: Compression, content: bytes) -> str:
     if len(content) < BYTES:
         return tables.refusal(content, None)
-    if kind in DECOMPRESSORS:  # its end would take as long as counting it
+    if kind in DECOMPRESSORS:  # reaching the end would take as long as counting the file
         return tables.refusal(content, b"")
     with storage.open_file(path) as file:
         file.seek(-BYTES, os.SEEK_END)
         return tables.refusal(content, file.read(BYTES))
 
 
-#: Further checks, of single tokenizers: each gets the path, the compression and the beginning of a
-#: file that is text, and returns its refusal, or "".
+#: Extra checks for specific tokenizers. Each takes a text file's path, compression and first bytes,
+#: and returns the reason for rejecting the file, or "" to accept it.
 _BY_TOKENIZER: dict[str, Callable[[str, Compression, bytes], str]] = {"tweets-csv": _tweets_refusal}
 
 
 def examine(
     path: str, head: bytes, tokenizer: str, errors: str = "strict"
 ) -> tuple[Compression, str]:
-    """Return how a file with the first bytes ``head`` (BYTES, or all it has) is stored, and why it
-    is refused, or "". Raises OSError.
+    """Return a file's compression format and the reason for rejecting it ("" if it is valid).
 
-    Planning calls this for each file: most are ASCII, and need no further search.
+    ``head`` is the start of the file, up to BYTES long. This runs for every input file, so plain
+    ASCII takes a fast path. Raises OSError.
     """
     kind, content = compression(head) if (special := not _is_ascii_text(head)) else "none", head
     if kind in DECOMPRESSORS:
@@ -95,11 +95,11 @@ def _is_ascii_text(content: bytes) -> bool:
 def refusal(
     path: str, kind: Compression, content: bytes, tokenizer: str, errors: str = "strict"
 ) -> str:
-    """Return why a file cannot be counted, as its beginning shows, and what to do; "" if it can.
+    """Explain why a file cannot be counted and how to fix it, or return "" if it looks valid.
 
-    ``content``: the file's first BYTES bytes, decompressed; if there are fewer, it is the whole
-    file. ``kind``: how the file is stored. ``errors``: "replace" accepts text that is not UTF-8.
-    The answer continues a sentence that begins with the path.
+    ``content`` is the start of the decompressed file. If it is shorter than BYTES, it is taken to
+    be the whole file. Invalid UTF-8 is accepted if ``errors`` is "replace". The caller puts the
+    path in front of the result to form a sentence.
     """
     if not _is_ascii_text(content):
         reason = _other_format(kind, content) or _other_encoding(path, kind, content, errors)
@@ -150,10 +150,10 @@ def _is_tar(content: bytes) -> bool:
 
 
 def _decompressed_head(path: str, head: bytes, kind: Compression) -> bytes:
-    """Return the first BYTES bytes of the content. A small file is checked to its end."""
+    """Decompress the start of a file. Small files are decompressed fully to detect corruption."""
     if len(head) < BYTES:
         return decompressed(io.BytesIO(head), kind).read(SMALL_BYTES)[:BYTES]
-    with suppress(Damaged):  # it ends too early
+    with suppress(Damaged):  # ``head`` may not contain enough data
         return decompressed(io.BytesIO(head), kind).read(BYTES)
     with storage.open_file(path) as file:
         return decompressed(file, kind).read(BYTES)

@@ -1,9 +1,9 @@
-"""Reading compressed files to their last byte.
+"""Decompress files without silently ignoring trailing data.
 
-A file may consist of several streams, with padding between and behind them: `gzip`, `bzip2`, `xz`
-and `zstd` read all of these. Python's own file classes stop without a word at the first bytes that
-begin no stream. Here only NULs and white space are skipped, which hold no word; other bytes are an
-error.
+A file may contain several compressed streams, with padding between and after them. The `gzip`,
+`bzip2`, `xz` and `zstd` tools read every stream, but Python's file classes silently stop at the
+first bytes that are not a stream header. This module skips only null bytes and whitespace, which
+cannot contain words, and treats anything else as an error.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ if sys.version_info >= (3, 14):
 else:
     from backports import zstd
 
-#: Compressed bytes that are read at once.
+#: How much compressed data to read at a time.
 READ_BYTES = 64 * 1024
-#: Decompressed bytes that are kept for the reader.
+#: Buffer size for decompressed data.
 BUFFER_BYTES = 64 * 1024
-#: Bytes that may stand between streams and behind the last one.
+#: Bytes that are allowed between streams and after the last stream.
 PADDING = b"\0\t\n\r\x1a "
 
 
 class Damaged(ValueError):
-    """A compressed file is damaged or truncated, or has other bytes behind its end."""
+    """A compressed file is corrupt, is truncated or has trailing garbage."""
 
 
 class Decompressor(Protocol):
-    """Decompresses one stream; the interface of bz2, lzma and zstd."""
+    """The single-stream decompressor interface shared by bz2, lzma and zstd."""
 
     @property
     def eof(self) -> bool: ...
@@ -52,7 +52,7 @@ class Decompressor(Protocol):
 
 
 class _Gzip:
-    """zlib's decompressor, with the interface of the others."""
+    """Adapts zlib to the Decompressor interface."""
 
     def __init__(self) -> None:
         self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)
@@ -82,15 +82,15 @@ DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
 
 
 class _Content(io.RawIOBase):
-    """The content of all streams of a file. Reading raises Damaged, and OSError of the file."""
+    """A reader that decompresses each stream in a file in turn. Raises Damaged or OSError."""
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
         self._file, self._kind = file, kind
         self._stream = DECOMPRESSORS[kind]()
         self._start = 0
-        """Offset in the file at which the stream begins."""
-        self._read = 0  # bytes of the file
-        self._next = b""  # the last of them, which the stream has not got yet
+        """The file offset at which the current stream starts."""
+        self._read = 0  # bytes read from the file so far
+        self._next = b""  # read, but not yet passed to the decompressor
 
     def readable(self) -> bool:
         return True
@@ -118,7 +118,7 @@ class _Content(io.RawIOBase):
         return data
 
     def _begin_stream(self) -> bool:
-        """Begin the stream behind the last one and its padding. Return False if there is none."""
+        """Skip any padding and start the next stream. Return False at the end of the file."""
         rest = self._stream.unused_data
         while not (begin := rest.lstrip(PADDING)):
             if not (rest := self._more()):
@@ -136,5 +136,5 @@ class _Content(io.RawIOBase):
 
 
 def decompressed(file: BinaryIO, kind: Compression) -> io.BufferedReader:
-    """Return the content of a compressed file, which is open at its beginning."""
+    """Return a reader that decompresses ``file``, which must be positioned at the start."""
     return io.BufferedReader(_Content(file, kind), BUFFER_BYTES)

@@ -1,4 +1,4 @@
-"""Detection of compressed files and byte order marks by a file's first bytes, whatever its name."""
+"""Detect compression and byte order marks from a file's first bytes rather than its name."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import re
 
 from wc.jobs.manifests.splits import Compression
 
-#: A byte order mark in UTF-8.
+#: The UTF-8 byte order mark.
 MARK = b"\xef\xbb\xbf"
 
 _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
     (re.compile(rb"\x1f\x8b"), "gzip"),
     (re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)"), "bzip2"),
     (re.compile(rb"\xfd7zXZ\x00"), "xz"),
-    # A frame, or a skippable one, with which pzstd begins.
+    # A normal frame, or the skippable frame that pzstd writes first.
     (re.compile(rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"), "zstd"),
     (re.compile(MARK), "mark"),
 )
 
 
 def compression(first: bytes) -> Compression:
-    """Return the storage format for a file's first bytes; "mark": text after a byte order mark."""
+    """Identify a file's format from its first bytes. "mark" means text with a byte order mark."""
     return next((kind for start, kind in _STARTS if start.match(first)), "none")

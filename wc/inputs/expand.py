@@ -1,7 +1,7 @@
-"""Expanding a job's glob to its files, and checking them before the job starts.
+"""Expand a job's globs and check the matching files before the job starts.
 
-It runs as the workers' user, and reports all unreadable files at once: later their splits would
-fail one by one.
+This runs as the worker user and reports all unreadable files up front, instead of letting their
+splits fail one by one.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from wc.inputs.walk import Walk
 from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
 
-#: Maximum number of files or folders that an error message names.
-NAMED = 5
+#: Maximum number of paths to list in an error message.
+MAX_LISTED = 5
 #: Maximum number of files in a job.
-MOST_FILES = 10_000_000
-#: Number of files between two calls of ``progress``, which is also called at each folder.
+MAX_FILES = 10_000_000
+#: Report progress after this many files, as well as for each directory.
 PROGRESS_FILES = 256
-#: O_NONBLOCK: do not hang if a pipe has replaced the file.
+#: O_NONBLOCK prevents a hang if the file has been replaced by a pipe.
 OPEN_FLAGS = os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY
 
 
 class InputError(Exception):
-    """No file matches, or some cannot be read. The message names them and says what to do."""
+    """No files match the input pattern, or some of the files cannot be read."""
 
 
 def expand(
@@ -46,11 +46,11 @@ def expand(
     none_ok: bool = False,
     progress: Callable[[int], None] = lambda _: None,
 ) -> list[InputFile]:
-    """Return the regular files that ``pattern`` matches (``**`` crosses folders), sorted by path.
+    """Return the regular files that match ``pattern``, sorted by path. ``**`` is recursive.
 
-    ``errors``: "replace" accepts text that is not UTF-8. ``none_ok``: accept a pattern without
-    matches. ``progress`` is called at intervals with the number of files seen.
-    Raises InputError, or ValueError for an unknown tokenizer.
+    Set ``errors`` to "replace" to accept invalid UTF-8, and ``none_ok`` to accept a pattern with no
+    matches. ``progress`` is called periodically with the number of files seen so far. Raises
+    InputError, or ValueError for an unknown tokenizer.
     """
     if pattern.startswith(f"{FILE}/"):
         local = expand(pattern[len(FILE) :], tokenizer, errors, none_ok=none_ok, progress=progress)
@@ -67,11 +67,11 @@ def expand(
             f"{pattern} must be an absolute path, because each host has its own working directory."
         )
     name = unescape(pattern) if is_literal(pattern) and not os.path.isfile(pattern) else pattern
-    if os.path.isdir(name):  # Path.is_dir would raise in a closed folder
+    if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     files, problems = [], []
     walk = Walk(pattern, lambda: progress(len(files)))
-    # A file's own name may have brackets in it.
+    # Try the literal name first, because file names can contain brackets.
     paths: Iterable[tuple[str, bool]] = [(name, False)] if os.path.isfile(name) else walk
     try:
         for path, is_regular in paths:
@@ -84,17 +84,17 @@ def expand(
                 problems.append(str(error))
             if len(files) % PROGRESS_FILES == 0:
                 progress(len(files))
-            if len(files) > MOST_FILES:
+            if len(files) > MAX_FILES:
                 raise InputError(
-                    f"{pattern} matches more than {MOST_FILES:,} files. Use a narrower glob."
+                    f"{pattern} matches more than {MAX_FILES:,} files. Use a narrower glob."
                 )
-    except OSError as error:  # no file may be left out of the counts
+    except OSError as error:  # never skip files silently
         raise InputError(f"{printable(error.filename or pattern)}: {error.strerror}.") from None
-    if walk.closed:
+    if walk.denied:
         raise InputError(
-            f"{pattern}: The worker user ({_user()}) cannot access {_names(walk.closed)}. "
+            f"{pattern}: The worker user ({_user()}) cannot access {_names(walk.denied)}. "
             "Choose other files, or grant access with "
-            f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.closed[0]))}`."
+            f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.denied[0]))}`."
         )
     _require_good(pattern, files, problems, none_ok=none_ok)
     files.sort(key=itemgetter(0))  # by path: comparing whole tuples takes five times as long
@@ -106,7 +106,7 @@ def _require_good(
 ) -> None:
     if problems:
         problems.sort()
-        lines = "\n  ".join([*problems[:NAMED], *_more(problems)])
+        lines = "\n  ".join([*problems[:MAX_LISTED], *_more(problems)])
         inputs = plural(len(problems) + len(files), "input")
         raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
@@ -122,8 +122,10 @@ def expand_all(
     none_ok: bool = False,
     progress: Callable[[int], None] = lambda _: None,
 ) -> list[InputFile]:
-    """Return the files that any pattern matches, each once, sorted by path. Raises as ``expand``
-    does, also if one of several patterns matches nothing."""
+    """Return the files that match any of the patterns, deduplicated and sorted by path.
+
+    Raises the same errors as ``expand``. Unless ``none_ok`` is set, every pattern must match.
+    """
     files: list[InputFile] = []
     for pattern in patterns:
         if (before := len(files)) % PROGRESS_FILES == 0:
@@ -143,22 +145,23 @@ def expand_all(
 
 
 def _more(names: list[str]) -> list[str]:
-    return [f"and {len(names) - NAMED} more"] if len(names) > NAMED else []
+    return [f"and {len(names) - MAX_LISTED} more"] if len(names) > MAX_LISTED else []
 
 
 def _names(paths: list[str]) -> str:
     paths = sorted(map(printable, set(paths)))
-    return ", ".join([*paths[:NAMED], *_more(paths)])
+    return ", ".join([*paths[:MAX_LISTED], *_more(paths)])
 
 
 def inspect(
     path: str, tokenizer: str, errors: str = "strict", is_regular: bool = False
 ) -> InputFile | None:
-    """Return a file with its current size, mtime and format; None for a folder.
+    """Return a file's current size, mtime and format, or None if the path is a directory.
 
-    ``is_regular``: the folder's listing says so. This saves a system call for each file; others are
-    checked before they are opened, as opening a pipe or a device may hang. Raises OSError, and
-    InputError if the file cannot be counted."""
+    The file type is checked first, because opening a pipe or device can hang. To save that system
+    call, pass ``is_regular=True`` if the directory listing already shows a regular file. Raises
+    OSError, or InputError if the file cannot be counted.
+    """
     if not is_regular:
         mode = os.stat(path).st_mode
         if stat.S_ISDIR(mode):
@@ -193,7 +196,7 @@ def _require_regular(path: str, mode: int) -> None:
 
 
 def failure_reason(path: str, error: OSError) -> str:
-    """Return why a file cannot be read, and what to do."""
+    """Explain why a file cannot be read and how to fix it."""
     path = printable(path)
     if not isinstance(error, PermissionError):
         return f"{path}: {error.strerror}."
@@ -204,8 +207,10 @@ def failure_reason(path: str, error: OSError) -> str:
 
 
 def _no_match_reason(pattern: str) -> str:
-    """Return why a pattern may match no file: a name with brackets, or a parent folder that the
-    workers' user may not enter; or ""."""
+    """Return a hint about why a pattern matched nothing, or "" if there is no obvious cause.
+
+    This looks for unescaped brackets and inaccessible parent directories.
+    """
     parts = pattern.split("/")
     for depth in range(len(parts), 1, -1):
         path = "/".join(parts[:depth])

@@ -1,4 +1,4 @@
-"""Expanding a URL with a glob to its files, as wc/inputs/expand.py does for paths."""
+"""Expand globs in URLs. This is the remote counterpart of wc/inputs/expand.py."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from wc.inputs.decompress import DECOMPRESSORS
 from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
 
-#: Maximum number of files that are examined at once; each takes a connection.
+#: Maximum number of files to examine concurrently. Each uses one connection.
 CONNECTIONS = 64
 
 
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
-    """Return matching files, sorted by URL, and problems with others. Raises OSError."""
+    """Return the valid files, sorted by URL, and error messages for the rest. Raises OSError."""
     whole = not tokenizers.tokenizer(tokenizer).splittable
     is_glob = globs.is_glob(pattern)
     if not (is_glob or globs.has_query(pattern)):
@@ -38,7 +38,7 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
                 matches[name] = system.info(name)
 
     def examine(path: str) -> InputFile | str | None:
-        """Return a file, or its problem; None for a folder."""
+        """Return the file if it is valid, an error message if not, or None for a directory."""
         # fsspec's paths include a bucket, but not a server.
         server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
         url = path if storage.is_url(path) else f"{scheme}://{server}{path}"
@@ -62,22 +62,24 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
 
 
 def _glob(system: Any, pattern: str) -> dict[str, Any]:
-    """Return the ``info`` of each file that matches. fsspec's own glob has other rules than paths:
-    it also matches hidden files."""
+    """Return fsspec's ``info`` for each matching file.
+
+    This avoids fsspec's own glob function, which matches hidden files, unlike local globs.
+    """
     parts = pattern.split("/")
     fixed = len(list(takewhile(is_literal, parts[:-1])))
     folder = unescape("".join(f"{part}/" for part in parts[:fixed]))
-    with _every_folder(system):
+    with _strict_listing(system):
         depth = None if "**" in parts else len(parts) - fixed
         found = system.find(folder, maxdepth=depth, detail=True)
-    if pattern in found:  # a file's own name may have brackets in it
+    if pattern in found:  # file names can contain brackets
         return {pattern: found[pattern]}
     return {path: found[path] for path in filter(globs.matcher(pattern), found)}
 
 
 @contextmanager
-def _every_folder(system: Any) -> Iterator[None]:
-    """Raise an error for a folder that cannot be listed, which fsspec's find would leave out."""
+def _strict_listing(system: Any) -> Iterator[None]:
+    """Make fsspec's ``find`` raise an error instead of skipping directories it cannot list."""
     listing = system.ls
 
     def ls(path: str, *given: Any, **options: Any) -> Any:
@@ -96,8 +98,11 @@ def _every_folder(system: Any) -> Iterator[None]:
 
 
 def _is_file(system: Any, info: dict[str, Any]) -> bool:
-    """Return False for a folder, also if an object marks it: its key ends in "/", which listings
-    drop, so it looks like an empty file."""
+    """Return True for a file, or False for a directory or a directory marker.
+
+    A marker is an object whose key ends in "/". Listings drop the slash, so it looks like an empty
+    file.
+    """
     if info["type"] != "file" or info["size"]:
         return bool(info["type"] == "file")
     try:

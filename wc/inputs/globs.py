@@ -1,6 +1,6 @@
-"""Matching a path against a glob without the file system, as the file may be deleted already.
+"""Match paths against globs without accessing the files, which may have been deleted.
 
-The result is the same as that of expanding the glob while the file existed.
+A path matches if expanding the glob would have found the file while it existed.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from collections.abc import Callable
 from wc.core.files.links import is_link, without_secret
 from wc.core.files.user_paths import MAGIC, is_literal, unescape
 
-#: Matches any number of folders that are not hidden.
+#: Matches any number of non-hidden directories.
 FOLDERS = r"(?:[^./][^/]*/)*"
 
 
 def matcher(*patterns: str) -> Callable[[str], bool]:
-    """Return a function that returns True if a pattern matches a path: literally, or as a glob
-    in which ``**`` crosses folders. As in the shell, only a dot matches a leading dot. A link with
-    a query is no glob; it may be given as messages show it.
+    """Return a function that tests whether a path matches any pattern, literally or as a glob.
 
-    Patterns without wildcards are looked up, so that there may be one for each of many files.
+    ``**`` is recursive, and wildcards do not match a leading dot. A URL with a query string is
+    never treated as a glob, and may be given in its redacted form. Literal patterns are kept in a
+    set, so passing one for each of many files is cheap.
     """
     names = {without_secret(name) for pattern in patterns for name in (pattern, unescape(pattern))}
     regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]
@@ -43,7 +43,7 @@ def _path_regex(pattern: str) -> re.Pattern[str]:
 
 
 def name_regex(part: str) -> str:
-    """Return the regular expression for one name between slashes."""
+    """Translate one component of a glob into a regular expression."""
     regex = [r"(?!\.)"] if MAGIC.match(part) else []
     end = 0
     for magic in MAGIC.finditer(part):

@@ -1,5 +1,4 @@
-"""Messages on files that are not UTF-8: the place, the likely encoding, and the command that
-converts it."""
+"""Error messages for invalid UTF-8, with the location, likely encoding and conversion command."""
 
 from __future__ import annotations
 
@@ -12,20 +11,20 @@ from wc.inputs.encodings import compression
 from wc.jobs.manifests.splits import Compression
 from wc.text.charset import likely_encoding
 
-#: Number of bytes that tell an encoding.
+#: How many bytes to sample when guessing the encoding.
 NEAR_BYTES = 4096
-#: Maximum number of bytes that are read again to find a line's number.
+#: Maximum number of bytes to reread in order to find the line number.
 SEARCHED_BYTES = 16 << 20
-#: Number of bytes that a message shows of a word, so that people see if the encoding is right.
+#: How much of the offending word to show, so that the user can check the guessed encoding.
 WORD_BYTES = 30
 NEWLINE = b"\n"
 
 
 def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: int = 0) -> str:
-    """Return where a file is not UTF-8, and what to do.
+    """Describe where a file contains invalid UTF-8 and how to fix it.
 
-    ``content``: what is around the byte at ``offset``, from ``begin`` on. If that is 0, the line is
-    named, too.
+    ``content`` is an excerpt that starts at byte ``begin`` and includes the invalid byte at
+    ``offset``. If ``begin`` is 0, the message also gives the line number.
     """
     at = offset - begin
     before = content[:at]
@@ -53,7 +52,7 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
 
 
 def explain(path: str, offset: int) -> str:
-    """Return what ``not_utf8`` does, for a byte of the content that was found while counting."""
+    """Reread a file to describe the invalid UTF-8 that was found at ``offset`` while counting."""
     try:
         with storage.open_file(path) as file:
             kind = compression(file.read(NEAR_BYTES))
@@ -64,12 +63,12 @@ def explain(path: str, offset: int) -> str:
             if offset > SEARCHED_BYTES:
                 begin = content.seek(offset - NEAR_BYTES)
             return not_utf8(path, kind, offset, content.read(offset - begin + NEAR_BYTES), begin)
-    except (OSError, Damaged):  # such as a compressed file, in which nobody can seek
+    except (OSError, Damaged):  # for example, compressed files are not seekable
         return f"is not valid UTF-8 at byte {offset}."
 
 
 def conversion(path: str, kind: Compression, encoding: str) -> str:
-    """Return the command that converts a file to UTF-8; ``kind`` is also its program's name."""
+    """Return instructions for converting a file to UTF-8, decompressing it first if necessary."""
     action = "Convert it"
     if storage.is_url(path):
         action, path = "Download it, convert it", path.partition("?")[0].rpartition("/")[2]

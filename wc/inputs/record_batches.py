@@ -1,8 +1,8 @@
-"""Cutting a CSV file into batches of whole records, each of which is an input of a stream.
+"""Divide a CSV file into batches of whole records for streaming.
 
-A batch is read as the file's header followed by the batch, so a tokenizer sees a complete file.
-Records end, also after quotes, as in `wc.text.tweets_csv`. The characters that matter for this are
-ASCII, so the bytes need no decoding.
+The header is prepended to each batch when it is read, so the tokenizer sees a complete file. Record
+boundaries and quoting follow the rules in `wc.text.tweets_csv`. All delimiters are ASCII, so the
+data does not have to be decoded.
 """
 
 from __future__ import annotations
@@ -16,13 +16,15 @@ from wc.core.files.printable import printable
 from wc.text.csv_header import BadRecord, Header, find_header
 from wc.text.tweets_csv import LONGEST_RECORD
 
-#: Bytes that are read first to find a file's header.
+#: The initial read size when looking for the header.
 HEADER_BYTES = 4096
 
 
 def record_batches(path: str, records: int) -> Iterator[tuple[int, int]]:
-    """Yield offset and length of each batch of ``records`` records; the last may have fewer.
-    Raises OSError, and BadRecord for a file without a header."""
+    """Yield the offset and length of each batch of up to ``records`` records.
+
+    Raises OSError, or BadRecord if the file has no header.
+    """
     if "://" in path:
         raise BadRecord(
             f"{printable(path)}: Cannot stream tweets from a URL. Copy the file to the hosts first."
@@ -45,7 +47,7 @@ def record_batches(path: str, records: int) -> Iterator[tuple[int, int]]:
 
 
 def header(path: str, read_at: Callable[[int, int], bytes]) -> bytes:
-    """Return a file's beginning up to the end of its header's line. Raises BadRecord."""
+    """Return the start of a file, up to and including the header line. Raises BadRecord."""
     return _header(path, read_at)[1]
 
 
@@ -53,9 +55,9 @@ def _header(path: str, read_at: Callable[[int, int], bytes]) -> tuple[Header, by
     size = HEADER_BYTES
     while True:
         begin = read_at(0, size)
-        # Bytes that are not UTF-8, such as half a character at the end, become the same bytes again
+        # surrogateescape round-trips invalid bytes, such as a partial character at the end.
         text = begin.decode(errors="surrogateescape")
-        mark = text.startswith("\ufeff")
+        mark = 1 if text.startswith("\ufeff") else 0
         if found := find_header(text[mark:]):
             return found, text[: mark + found.size].encode(errors="surrogateescape")
         if len(begin) < size or size > LONGEST_RECORD:

@@ -1,8 +1,8 @@
-"""Files that may have been replaced by others of the same size and modification time.
+"""Detect files that may have been replaced without a change in size or mtime.
 
-`cp -p`, `mv` and `rsync --times` keep both. The inode's change time differs then, but also after
-chmod or a new hard link. So such a file is counted again, which changes nothing if it is the same.
-For a URL, the version in storage.status tells.
+`cp -p`, `mv` and `rsync --times` preserve the mtime but update the ctime. Changing permissions or
+adding a hard link also updates the ctime, but that only causes a harmless recount. For URLs, the
+version from storage.status is used instead.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from wc.jobs.manifests.manifest import InputFile
 
 
 def inode_changed_ns(file: InputFile) -> int:
-    """Return the change time (ns) of a file's inode; 0 for a URL, and if the file is gone or has
-    another size or modification time."""
+    """Return a file's ctime in nanoseconds.
+
+    Returns 0 for URLs, missing files and files whose size or mtime has changed.
+    """
     try:
         status = None if storage.is_url(file.path) else os.stat(file.path)
     except OSError:

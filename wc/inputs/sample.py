@@ -1,7 +1,7 @@
-"""The sample text: the language reference that comes with every Python, for its help().
+"""Generate sample input from the language reference that Python ships for help().
 
-Each file repeats some chapters, until counting it takes a few hundredths of a second: long enough
-for a CPU limit to show.
+Each file repeats a few chapters so that it takes tens of milliseconds to count, which is long
+enough for a CPU limit to have a visible effect.
 """
 
 from __future__ import annotations
@@ -14,14 +14,17 @@ from wc.core.messages import sentence
 from wc.counts import kernel
 from wc.inputs.expand import InputError
 
-#: Approximate bytes of a file. Plain Python counts at a tenth of the speed.
+#: Approximate file size. The pure Python kernel is ten times slower, so it gets smaller files.
 FILE_BYTES = 600_000 if kernel.KERNEL == "python" else 6_000_000
-#: A file has every so many chapters.
+#: Each file contains one out of every STEP chapters.
 STEP = 8
 
 
 def write(folder: Path, files: int) -> None:
-    """Write the files that are missing. Others stay, as jobs know them. Raises InputError."""
+    """Write any missing sample files. Raises InputError.
+
+    Existing files are left untouched because jobs may refer to them.
+    """
     try:
         from pydoc_data.topics import topics  # noqa: PLC0415 - half a megabyte
 
@@ -31,7 +34,7 @@ def write(folder: Path, files: int) -> None:
             for number in range(files):
                 if not (path := folder / f"{number}.txt").exists():
                     text = "\n".join([*list(topics.values())[number % STEP :: STEP], ""]).encode()
-                    text = text.replace(b"|", b"")  # the borders of tables are no words
+                    text = text.replace(b"|", b"")  # table borders should not count as words
                     atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
     except (ImportError, OSError) as error:
         raise InputError(

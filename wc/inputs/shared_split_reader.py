@@ -1,8 +1,7 @@
-"""Reading small files that share a split: one file after the other, a newline after each.
+"""Read a split that consists of several small files.
 
-So no word and no character continues from one file into the next. Each file is checked as in
-wc/inputs/split_reader.py: its size and modification time are compared before and after its bytes
-are read.
+A newline is added after each file so that words and characters never span files. As in
+wc/inputs/split_reader.py, each file's size and mtime are checked before and after reading.
 """
 
 from __future__ import annotations
@@ -16,16 +15,16 @@ from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 
 class SharedSplitReader(Iterator[bytes]):
-    """The bytes of a shared split in pieces of about 256 KiB, or of one file where that is larger.
+    """Iterates over a shared split in chunks of about 256 KiB, without dividing any file.
 
-    Iterating raises OSError if a file cannot be opened or read, and InputChanged.
+    Iteration raises OSError if a file cannot be read, or InputChanged if it has changed.
     """
 
     def __init__(self, split: SharedSplit) -> None:
         self.path = split.files[0].path
-        """The file that was read last."""
+        """The most recently read file."""
         self._files = split.files
-        self._starts: list[int] = []  # where each file that was read begins in the stream
+        self._starts: list[int] = []  # the stream offset of each file read so far
         self._pieces = self._read()
 
     def __next__(self) -> bytes:
@@ -35,13 +34,13 @@ class SharedSplitReader(Iterator[bytes]):
         self._pieces.close()
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Return the file, and the offset in it, of a byte of the stream."""
+        """Convert a stream offset to a file path and an offset within that file."""
         index = bisect_right(self._starts, offset) - 1
         return self._files[index].path, offset - self._starts[index]
 
     def _read(self) -> Generator[bytes, None, None]:
         contents: list[bytes] = []
-        yielded = read = 0  # bytes of the stream
+        yielded = read = 0  # offsets in the stream
         for file in self._files:
             self.path = file.path
             self._starts.append(read)

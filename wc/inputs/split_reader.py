@@ -1,9 +1,8 @@
-"""Reading a split's bytes from its file, which must not have changed.
+"""Read a split from its file, checking that the file has not changed.
 
-Counts are a pure function of a split's bytes, so the file must still be the one in the manifest:
-its size and modification time are compared before the first byte is read and after the last.
-A compressed file cannot be read from the middle, so it is one split. The same holds for a file
-whose tokenizer is not splittable.
+A split must always produce the same counts, so the file's size and mtime are compared with the
+manifest before and after reading. Compressed files cannot be read from the middle, so each forms a
+single split. The same applies when the tokenizer is not splittable.
 """
 
 from collections.abc import Generator, Iterator
@@ -22,7 +21,7 @@ PIECE_BYTES = 256 * 1024
 
 
 class InputChanged(OSError):
-    """The file has changed after the job was planned."""
+    """The file changed after the job was planned."""
 
     def __init__(self, path: str, expected: str, actual: str) -> None:
         super().__init__(
@@ -34,20 +33,21 @@ class InputChanged(OSError):
         self.expected = expected
         self.actual = actual
 
-    def __reduce__(self) -> tuple[Any, ...]:  # to another process, whole
+    def __reduce__(self) -> tuple[Any, ...]:  # keep all fields when pickled
         return type(self), (self.path, self.expected, self.actual)
 
 
 class BadInput(ValueError):
-    """The file has not changed, but its content is damaged."""
+    """The file has not changed, but its content is corrupt."""
 
 
 class SplitReader(Iterator[bytes]):
-    """The bytes of the words that begin in a split, in order, in pieces of at most 256 KiB.
+    """Iterates over a split in chunks of up to 256 KiB, covering every word that starts in it.
 
-    Its file is closed at the end, at an error, and by ``close``. Raises ValueError for a part of a
-    file that must be read whole. Iterating raises OSError if the file cannot be opened or read,
-    InputChanged, and BadInput for damage.
+    The file is closed when iteration finishes or fails, or when ``close`` is called. The
+    constructor raises ValueError if the split covers only part of a file that must be read whole.
+    Iteration raises OSError, InputChanged or BadInput if the file is unreadable, changed or
+    corrupt.
     """
 
     def __init__(self, split: FileSplit, splittable: bool) -> None:
@@ -59,15 +59,16 @@ class SplitReader(Iterator[bytes]):
                 f"split covers bytes {split.offset} to {split.offset + split.length}."
             )
         self.start = 0
-        """Offset in the file at which the stream begins; valid once a piece was read. In a
-        compressed file it counts decompressed bytes."""
+        """The file offset at which the stream starts, set when the first chunk is read. For
+        compressed files, it refers to the decompressed data.
+        """
         self.path = split.path
         self.read = 0
         """Number of bytes read from the stream."""
         self._pieces = self._read(split, splittable)
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Return the file, and the offset in it, of a byte of the stream."""
+        """Convert a stream offset to a file path and an offset within that file."""
         return self.path, self.start + offset
 
     def __next__(self) -> bytes:
@@ -104,7 +105,7 @@ class SplitReader(Iterator[bytes]):
         if splittable:
             for position in find_boundary(read_at, split.size, split.offset):
                 if position >= end:
-                    return  # no word begins in the split
+                    return  # no word starts in this split
             stops = find_boundary(read_at, split.size, end)
         if split.compression == "mark":
             position = max(position, len(encodings.MARK))
@@ -122,7 +123,7 @@ class SplitReader(Iterator[bytes]):
 
 @contextmanager
 def open_split(split: FileSplit) -> Iterator[BufferedReader]:
-    """Open a split's file at its beginning, decompressed. Raises as SplitReader does."""
+    """Open a split's file, decompressing it if needed. Raises the same errors as SplitReader."""
     with storage.open_file(split.path) as file:
         require_unchanged(split, file)
         try:
@@ -131,7 +132,7 @@ def open_split(split: FileSplit) -> Iterator[BufferedReader]:
             else:
                 yield cast(BufferedReader, storage.buffered(file))
         except Damaged as error:
-            require_unchanged(split, file)  # a file that is being written looks damaged, too
+            require_unchanged(split, file)  # a file that is still being written also looks corrupt
             raise BadInput(f"{printable(split.path)}: {error}") from error
         require_unchanged(split, file)
 
@@ -139,7 +140,10 @@ def open_split(split: FileSplit) -> Iterator[BufferedReader]:
 def require_unchanged(
     planned: FileSplit | SharedFile | InputFile, file: BinaryIO | int | None = None
 ) -> None:
-    """Raise InputChanged unless the file has its planned size and mtime; ``file`` if it is open."""
+    """Raise InputChanged if a file's size or mtime differs from the manifest.
+
+    Pass ``file`` to check an open file or descriptor instead of the path.
+    """
     actual = storage.status(planned.path, file)
     if actual != (planned.size, planned.mtime_ns):
         version = "version {}" if storage.is_url(planned.path) else "mtime {} ns"

@@ -1,8 +1,8 @@
-"""Files by their path, or by a URL that fsspec opens: s3://, gs://, webhdfs://, https:// and more.
+"""Open files by local path or by any URL that fsspec supports, such as s3://, gs:// or https://.
 
-Object stores are read by obstore, one small package for all of them. Each process opens its own
-clients, as they do not survive a fork. They take credentials from the environment; on hosts it
-holds the inventory's `credentials`.
+Object stores are accessed through obstore, one small package that supports all of them. Clients are
+not fork-safe, so each process creates its own. They read credentials from the environment, which on
+hosts is populated from the inventory's `credentials` setting.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ from typing import Any, BinaryIO, NamedTuple, cast
 
 from wc.core.files.links import is_link, without_secret
 
-#: Fields that change with a file's content; stores have different ones. The first present counts.
+#: Metadata fields that identify a file's version, in order of preference. They vary by store.
 VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime", "created")
 #: Bytes per request to a store.
 BUFFER_BYTES = 4 << 20
-#: Options for web servers. obstore refuses http:// by default; a user who types it means it.
+#: HTTP client options. obstore rejects http:// by default, but here the user asked for it.
 WEB = {"client_options": {"allow_http": True}, "retry_config": {"max_retries": 3}}
 
 
 class Status(NamedTuple):
-    """``size`` in bytes; ``version``: the mtime in ns, or a hash of a store's version field."""
+    """A file's size and version, which is its mtime in ns or a hash of the remote version."""
 
     size: int
     version: int
 
 
 class StorageError(OSError):
-    """A store does not answer, or refuses; the message names the URL and the reason."""
+    """A remote store did not respond or rejected the request."""
 
 
 def is_url(path: str) -> bool:
@@ -46,10 +46,10 @@ def is_url(path: str) -> bool:
 
 @cache
 def _register() -> None:
-    """Register obstore with fsspec; at exit, wait for a running callback.
+    """Register obstore with fsspec, and make Python wait for running callbacks before it exits.
 
-    obstore's threads hand their answers to fsspec's event loop. If Python exits while such a thread
-    runs Python code, the process aborts.
+    obstore's threads deliver results to fsspec's event loop. If the interpreter exits while one of
+    those threads is running Python code, the process aborts.
     """
     import_module("obstore.fsspec").register()
     loop = import_module("fsspec.asyn").get_loop()
@@ -64,7 +64,7 @@ def _register() -> None:
 
 
 def filesystem(url: str) -> tuple[Any, str]:
-    """Return fsspec's file system for a URL, and the file's name in it. Raises StorageError."""
+    """Return the fsspec file system for a URL and the path within it. Raises StorageError."""
     with translate_errors(url):
         _register()
         options = WEB if is_link(url) else {}
@@ -72,21 +72,21 @@ def filesystem(url: str) -> tuple[Any, str]:
 
 
 def source(url: str) -> tuple[Any, str]:
-    """Return what `filesystem` does, for one file: to call `info` and `cat_file` with its name."""
+    """Like `filesystem`, but for a single file. Only `info` and `cat_file` are supported."""
     return (_Web, url) if is_link(url) else filesystem(url)
 
 
 class _Web:
-    """Reads a link as it is typed: fsspec would drop its query, and escape each % again."""
+    """Fetches HTTP URLs verbatim. fsspec would drop the query string and double-escape %."""
 
     @staticmethod
-    @lru_cache(4)  # each keeps a connection
+    @lru_cache(4)  # each client holds a connection open
     def _client(url: str) -> Any:
         return import_module("obstore.store").HTTPStore.from_url(url, **WEB)
 
     @classmethod
     def info(cls, url: str) -> dict[str, Any]:
-        # A signature for GET does not allow HEAD. The body is not read.
+        # A URL signed for GET cannot be used with HEAD, so send a GET and ignore the body.
         meta = cls._client(url).get("").meta if "?" in url else cls._client(url).head("")
         return {**meta, "name": url, "type": "file"}
 
@@ -97,7 +97,7 @@ class _Web:
 
 @contextmanager
 def translate_errors(url: str) -> Iterator[None]:
-    """Raise a store's errors as StorageError, as each client has its own exceptions."""
+    """Convert the storage clients' various exceptions to StorageError."""
     name = without_secret(url)
     try:
         yield
@@ -107,26 +107,26 @@ def translate_errors(url: str) -> Iterator[None]:
         raise
     except Exception as error:
         reason = " ".join(str(error).split("Debug source")[0].split())
-        if "PROPFIND" in reason:  # obstore asked a web server if a missing file is a folder
+        if "PROPFIND" in reason:  # obstore checked whether the missing file is a directory
             reason = "No such file."
         elif re.search("Range request not supported|non-partial response", reason):
             reason = (
                 "The server does not support Range requests. Download the file and count the copy."
             )
         elif name != url and (code := re.search(r"status code: (\d+[\w ]*)", reason)):
-            # The rest is the server's answer, which may repeat the signature.
+            # Omit the response body, which may echo the signature.
             reason = (
                 f"The server responded with {code[1]}. "
                 "Check that the URL is complete and has not expired."
             )
         elif name != url:
             reason = re.sub(r"\?\S+", "", reason)
-        # A traceback would show the cause, with the whole link.
+        # Suppress the original exception, because its traceback would reveal the full URL.
         raise StorageError(f"{name}: {reason or type(error).__name__}") from None
 
 
 def open_file(path: str) -> BinaryIO:
-    """Open a path or URL for reading; a local file is unbuffered. Raises OSError."""
+    """Open a path or URL for reading. Local files are unbuffered. Raises OSError."""
     if not is_url(path):
         return open(path, "rb", buffering=0)
     return buffered(cast(BinaryIO, _Object(path, status(path).size)))
@@ -137,8 +137,7 @@ def buffered(file: BinaryIO) -> BinaryIO:
 
 
 def status(path: str, file: BinaryIO | int | None = None) -> Status:
-    """Return a file's current status; ``file``: its open file or descriptor, if there is one.
-    Raises OSError."""
+    """Return a file's current size and version, using ``file`` if it is open. Raises OSError."""
     if not is_url(path):
         if file is not None and not isinstance(file, int):
             file = file.fileno()
@@ -151,7 +150,7 @@ def status(path: str, file: BinaryIO | int | None = None) -> Status:
 
 
 def status_of(info: dict[str, Any]) -> Status:
-    """Return a file's status from fsspec's ``info`` of it."""
+    """Build a Status from an fsspec ``info`` dictionary."""
     version = str(next((info[key] for key in VERSIONS if info.get(key)), ""))
     if re.fullmatch("0x[0-9A-F]+", version):  # Azure's ETag has no quotes in a listing
         version = f'"{version}"'
@@ -160,7 +159,7 @@ def status_of(info: dict[str, Any]) -> Status:
 
 
 class _Object(io.RawIOBase):
-    """An object in a store, read by ranges."""
+    """A seekable remote file, backed by range requests."""
 
     def __init__(self, url: str, size: int) -> None:
         self._url, self._size, self._position = url, size, 0

@@ -1,7 +1,7 @@
-"""The examination of a CSV file of tweets, before a job with it exists.
+"""Check a CSV file of tweets before a job is created.
 
-It finds what would fail or mislead while counting: no column `text`, records with too many fields,
-and what spreadsheets leave below a table.
+This catches problems that would fail the job or skew its counts, such as a missing `text` column,
+records with too many fields and the empty rows that spreadsheets leave at the end.
 """
 
 from __future__ import annotations
@@ -13,9 +13,10 @@ from wc.text.tweets_csv import Tweets
 
 
 def refusal(begin: bytes, end: bytes | None) -> str:
-    """Return why a file cannot be counted as tweets, and what to do; "" if nothing shows it.
+    """Explain why a file cannot be counted as tweets, or return "" if it looks valid.
 
-    ``begin``, ``end``: its first and last bytes; without ``end``, ``begin`` is the whole file.
+    ``begin`` and ``end`` are the file's first and last bytes. If ``end`` is None, ``begin`` is the
+    whole file.
     """
     text = begin.decode(errors="ignore").removeprefix("\ufeff")
     tweets = Tweets()
@@ -27,11 +28,11 @@ def refusal(begin: bytes, end: bytes | None) -> str:
         header = find_header(text)
     except BadRecord as error:
         return f"cannot be read as tweets: {error}"
-    return _doubt(header, text, begin if end is None else end) if header else ""
+    return _formatting_problem(header, text, begin if end is None else end) if header else ""
 
 
-def _doubt(header: Header, text: str, end: bytes) -> str:
-    """Return why the counts would have words that no tweet has."""
+def _formatting_problem(header: Header, text: str, end: bytes) -> str:
+    """Describe a formatting problem that would add spurious words, or return ""."""
     rest, name = text[header.size :], header.names[header.column]
     if name != COLUMN:
         for line in re.split(r"\r*\n|\r", rest)[:2]:

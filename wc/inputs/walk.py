@@ -1,8 +1,8 @@
-"""Finding the files that a glob matches.
+"""Find the files that match a glob.
 
-Each folder, identified by device and inode, is listed once for each part of the pattern. So no file
-is found twice through links or mounts, and the walk ends. ``**`` does not follow links to folders;
-names and other wildcards do, as in the shell.
+Each directory, identified by device and inode, is visited at most once per pattern component, so
+symlinks and mounts cannot cause duplicates or infinite loops. As in the shell, ``**`` does not
+follow symlinks to directories, but literal names and other wildcards do.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from collections.abc import Callable, Iterable, Iterator
 from wc.core.files.user_paths import is_literal, unescape
 from wc.inputs.globs import name_regex
 
-#: Errors of a path that is no folder, or no longer exists.
+#: Errors that mean a path is not a directory or no longer exists.
 NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
-#: A folder to enter, and the indices of the pattern's parts to compare its entries with.
+#: A directory to visit, and the indices of the pattern components to match its entries against.
 Visit = tuple[str, set[int]]
 
 
 class Walk(Iterable[tuple[str, bool]]):
-    """The paths that an absolute ``pattern`` matches, unordered, each with a flag: True if its
-    folder lists it as a regular file. They include links to folders.
+    """A single-use iterable of the paths that match an absolute ``pattern``, in any order.
 
-    Iterate once. Raises OSError if a folder cannot be read; ``closed`` collects those for which
-    permission is denied.
+    Each item is (path, is_regular), where the flag is True if the directory listing shows a regular
+    file. Symlinks to directories are included. Directories that fail with a permission error are
+    collected in ``denied``, and other errors raise OSError.
     """
 
     def __init__(self, pattern: str, progress: Callable[[], None] = lambda: None) -> None:
-        self.closed: list[str] = []
-        """Folders that may not be entered or listed."""
-        self._progress = progress  # called at each folder
+        self.denied: list[str] = []
+        """Directories for which permission was denied."""
+        self._progress = progress  # called once per directory
         self._parts = pattern.split("/")[1:]
         self._names = [
             None if is_literal(part) else re.compile(name_regex(part), re.DOTALL)
@@ -58,14 +58,16 @@ class Walk(Iterable[tuple[str, bool]]):
                 if listed:
                     yield from self._list(folder, listed, to_visit)
             except PermissionError:
-                self.closed.append(_closed(folder))
+                self.denied.append(_topmost_denied(folder))
             except OSError as error:
                 if error.errno not in NO_FOLDER:
                     raise
 
     def _enter(self, folder: str, parts: set[int]) -> set[int]:
-        """Return the parts that this folder's entries were not compared with before. ``**`` may
-        match no folder, so the part after it is included."""
+        """Mark a directory as visited, and return the pattern components not yet tried in it.
+
+        ``**`` can match zero directories, so the component after it is included too.
+        """
         status = os.stat(folder)
         self._progress()
         for part in sorted(parts):
@@ -102,13 +104,13 @@ class Walk(Iterable[tuple[str, bool]]):
                 if matched and not is_folder:
                     yield f"{folder}/{name}", entry.is_file(follow_symlinks=False)
                 if following:
-                    # Visit links last, so that a folder is listed under its own name first.
+                    # Visit symlinks last, so that a directory is found under its real name first.
                     (links if is_link else to_visit).append((f"{folder}/{name}", following))
         to_visit.extend(links)
 
 
 def _exists(path: str) -> bool:
-    """Return True if a path exists. Raises OSError if unknown; os.path.lexists returns False."""
+    """Like os.path.lexists, but raise OSError if the path cannot be checked."""
     try:
         os.lstat(path)
     except OSError as error:
@@ -118,8 +120,8 @@ def _exists(path: str) -> bool:
     return True
 
 
-def _closed(folder: str) -> str:
-    """Return the topmost parent that may not be entered, or else the folder itself."""
+def _topmost_denied(folder: str) -> str:
+    """Return the topmost inaccessible ancestor, or the directory itself if there is none."""
     parts = folder.split("/")
     above = ("/".join(parts[:depth]) for depth in range(2, len(parts)))
     return next((path for path in above if not os.access(path, os.X_OK)), folder or "/")

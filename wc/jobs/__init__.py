@@ -1,1 +1,1 @@
-"""A job's specification, and its files on a driver's disk. Runs on hosts and on the controller."""
+"""Job specifications and on-disk job state, used by both hosts and the controller."""

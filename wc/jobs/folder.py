@@ -1,10 +1,11 @@
-"""A job on its driver's disk: one folder with specification, manifest and outcome.
+"""The job directory, which holds a job's specification, manifest and outcome on each host.
 
-A job begins in two steps, so that a controller killed in between leaves nothing half started.
-First every origin prepares: manifest and pending specification, fsynced. Then every origin
-activates, which is a rename. If any origin is active, all are prepared, and a second start of the
-job only has to activate the rest. The last origin to prepare may activate at once. A revision of
-the manifest begins in the same two steps.
+Jobs start in two phases, so that killing the controller cannot leave a job half started. First,
+every origin prepares the job by writing and syncing its manifest and a pending specification. Then
+every origin activates the job with a rename. The last origin to prepare can activate immediately.
+
+If the job is active anywhere, it is prepared everywhere, so a retry only has to activate the
+remaining origins. Manifest revisions use the same two phases.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.planning import first_manifest
 from wc.jobs.spec import JobSpec, SpecError
 
-#: Wait files older than this are ignored; a waiting worker renews its file sooner.
+#: Wait files older than this are ignored. A worker refreshes its file while it is waiting.
 WAIT_SECONDS = 15.0
-#: A disk with fewer free bytes is full.
+#: A disk with less free space than this is considered full.
 FULL_BYTES = 64 << 10
-#: Prefix of the files in which workers write what they wait for.
+#: Prefix of the files in which workers record why they are waiting.
 _WAIT = "wait."
 
 
@@ -74,8 +75,10 @@ class JobFolder:
         return manifest_file.read(self.manifest_path)
 
     def planned_manifest(self, origin: str) -> Manifest | None:
-        """Return another origin's manifest as first planned; None if this host does not have it,
-        as when hosts hold different files."""
+        """Return another origin's initial manifest, or None if this host does not have it.
+
+        Hosts only receive each other's manifests when they share their input files.
+        """
         spec, path = self.spec(), self.path / "peers.json"
         peers = json.loads(path.read_text()) if path.exists() else {}
         if spec is None or origin not in peers:
@@ -83,7 +86,7 @@ class JobFolder:
         return first_manifest(peers[origin], spec, origin)
 
     def outcome(self) -> dict[str, Any] | None:
-        """Return how the job ended for this driver; None while it runs or a revision is new."""
+        """Return the job's outcome on this host, or None if the current revision is unfinished."""
         try:
             outcome: dict[str, Any] = json.loads((self.path / "outcome.json").read_text())
         except FileNotFoundError:
@@ -92,11 +95,11 @@ class JobFolder:
         return outcome if same else None
 
     def has_ever_ended(self) -> bool:
-        """Return True if the job has ended here, even if the driver has since resumed it."""
+        """Return True if the job has ever finished on this host, even if it was later resumed."""
         return (self.path / "outcome.json").exists() or self._earlier.exists()
 
     def ended_mtime_ns(self) -> int:
-        """Return the manifest's mtime (ns) if there is an outcome, else 0. Cheap: reads no file."""
+        """Return the manifest's mtime in ns, or 0 if there is no outcome. Only calls stat()."""
         try:
             os.stat(f"{self.path}/outcome.json")
             return os.stat(f"{self.path}/manifest.jsonl").st_mtime_ns
@@ -111,11 +114,11 @@ class JobFolder:
         *,
         activate: bool = False,
     ) -> None:
-        """Store the job durably; with ``activate`` also start it. ``peers``: the shares of the
-        other origins (JSON), as their manifests may not reach this host in time.
+        """Store the job durably, and start it if ``activate`` is true.
 
-        May be repeated, also by another controller: the last call wins. Raises SpecError if the job
-        was started already, or if a deleted job had its name.
+        ``peers`` contains the other origins' file lists as JSON, in case their manifests do not
+        reach this host in time. Any controller can call this repeatedly, and the last call wins.
+        Raises SpecError if the job has already started or its name belongs to a deleted job.
         """
         if spec.name in tombstones.read(self.path.parent):
             raise SpecError(
@@ -123,11 +126,11 @@ class JobFolder:
                 "Choose a different --name."
             )
         atomic_file.make_folder(self.path)
-        self.path.chmod(0o700)  # an input may be a signed link
+        self.path.chmod(0o700)  # inputs may include signed URLs
         with self._locked():
             if self.spec() is not None:
                 raise SpecError(_started_by_another(spec.name))
-            self._pending.unlink(missing_ok=True)  # it belongs to the manifest that is replaced
+            self._pending.unlink(missing_ok=True)  # it belongs to the old manifest
             manifest_file.write(self.manifest_path, manifest)
             atomic_file.write(self.path / "peers.json", peers)
             atomic_file.write(self._active if activate else self._pending, spec.to_json())
@@ -135,11 +138,11 @@ class JobFolder:
             wakeup_pipe.notify(self.path.parent)
 
     def activate(self, created: float | None = None) -> None:
-        """Start a prepared job: the driver then completes it without the controller. Idempotent.
+        """Start a prepared job, which the driver then completes without the controller.
 
-        ``created``: creation time in the caller's specification, seconds since the epoch. Raises
-        FileNotFoundError if the job was never prepared, SpecError if the job here is another
-        controller's of the same name.
+        This is idempotent. ``created`` is the job's expected creation time. Raises SpecError if it
+        does not match, which means that another controller submitted a job with the same name.
+        Raises FileNotFoundError if the job was never prepared.
         """
         if not self.path.is_dir():
             raise FileNotFoundError(f"{self.path}: No such job.")
@@ -153,7 +156,7 @@ class JobFolder:
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        """Lock the job against other processes."""
+        """Hold an exclusive lock on the job directory."""
         with (self.path / "lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
@@ -163,7 +166,10 @@ class JobFolder:
         manifest_file.write(self.path / "manifest.next", manifest)
 
     def activate_revision(self, revision: int) -> None:
-        """Start a prepared revision. Idempotent. Raises FileNotFoundError if it is missing."""
+        """Start a prepared revision unless it is already active.
+
+        Raises FileNotFoundError if the revision was never prepared.
+        """
         following = self.path / "manifest.next"
         if following.exists() and manifest_file.revision(following) == revision:
             atomic_file.rename(following, self.manifest_path)
@@ -172,8 +178,10 @@ class JobFolder:
         self.reopen()
 
     def end_stream(self) -> None:
-        """Ask the driver to inject no more inputs. Idempotent. Raises FileNotFoundError if no
-        stream has started here."""
+        """Ask the driver to stop sending input. It is safe to call this more than once.
+
+        Raises FileNotFoundError if no stream has started on this host.
+        """
         if (spec := self.spec()) is None or spec.stream is None:
             raise FileNotFoundError(f"{self.path}: No stream has been started on this host.")
         if self.outcome() is None:
@@ -185,31 +193,31 @@ class JobFolder:
         return self.path / "ending"
 
     def is_ending(self) -> bool:
-        """Return True from ``end_stream`` until the driver has cut the manifest."""
+        """Return True if the driver has not yet completed an ``end_stream`` request."""
         return self._ending.exists()
 
     def replace_manifest(self, manifest: Manifest) -> None:
-        """Replace the manifest by one of the injected splits alone."""
+        """Store a stream's final, truncated manifest and clear the ``end_stream`` request."""
         manifest_file.write(self.manifest_path, manifest)
         self._ending.unlink(missing_ok=True)
 
     def allow_adoption(self, origin: str) -> None:
-        """Let the driver adopt an origin of a job with manual repair, until the origin is back."""
+        """Let the driver of a manual-repair job adopt an origin until that origin comes back."""
         atomic_file.write(self.path / f"adopt.{origin}", "")
 
     def adoption_allowed_at(self, origin: str) -> float:
-        """Return the time of the last ``allow_adoption``, in seconds since the epoch; or 0.0."""
+        """Return the Unix time of the last ``allow_adoption`` call, or 0.0 if there was none."""
         try:
             return (self.path / f"adopt.{origin}").stat().st_mtime
         except FileNotFoundError:
             return 0.0
 
     def write_progress(self, progress: dict[str, Any]) -> None:
-        """Write the job's progress for ``read_progress``. Not durable."""
+        """Write the progress file, without syncing it to disk."""
         atomic_file.write(self.path / "progress.json", json.dumps(progress), durable=False)
 
     def read_progress(self) -> tuple[dict[str, Any], float]:
-        """Return the latest progress and its time (seconds since the epoch); or {} and 0.0."""
+        """Return the latest progress and its Unix timestamp, or ({}, 0.0) if there is none."""
         path = self.path / "progress.json"
         try:
             return json.loads(path.read_text()), path.stat().st_mtime
@@ -217,13 +225,13 @@ class JobFolder:
             return {}, 0.0
 
     def disk_trouble(self, host: str) -> dict[str, str]:
-        """Return {"HOST/driver": reason} if the disk is full, which the driver cannot record."""
+        """Report a full disk on behalf of the driver, which cannot write its progress file."""
         jobs = self.path.parent
         is_full = shutil.disk_usage(jobs).free < FULL_BYTES
         return {f"{host}/driver": f"the disk containing {jobs} is full"} if is_full else {}
 
     def write_wait(self, worker: str, reason: str) -> None:
-        """Record why a worker of this host waits; "" if it does not wait. Not durable."""
+        """Record why a worker is waiting, without syncing. An empty reason clears the record."""
         path = self.path / f"{_WAIT}{worker}"
         if reason:
             atomic_file.write(path, reason, durable=False)
@@ -231,7 +239,7 @@ class JobFolder:
             path.unlink(missing_ok=True)
 
     def read_waits(self) -> dict[str, str]:
-        """Return {worker: reason} of this host's workers that waited in the last WAIT_SECONDS."""
+        """Return {worker: reason} for workers that were waiting within the last WAIT_SECONDS."""
         reasons = {}
         for path in self.path.glob(f"{_WAIT}*[0-9]"):
             with suppress(FileNotFoundError):
@@ -240,7 +248,7 @@ class JobFolder:
         return reasons
 
     def write_outcome(self, outcome: dict[str, Any]) -> None:
-        """Record how the job ended. Durable."""
+        """Durably record the job's outcome."""
         atomic_file.write(self.path / "outcome.json", json.dumps(outcome))
 
     def reopen(self) -> None:
@@ -254,22 +262,23 @@ class JobFolder:
         return self.path / "outcome.earlier.json"
 
     def first_end(self, revision: int) -> dict[str, Any] | None:
-        """Return the record of the job's first end at this revision; None if it has not ended.
+        """Return details of the first time this revision finished, or None if it never has.
 
-        The driver wrote it into its first outcome. {} if the job may have ended before this folder
-        was made.
+        Returns {} if the details are unknown because the directory was restored from a replica.
         """
         earlier = self.earlier_outcome(revision)
         if earlier is None:
             return None
-        # An earlier version stored the latest end alone: take that as the first.
+        # Older versions stored only the latest completion, so fall back to that.
         end = {key: earlier[key] for key in ("counted", "ended", "away") if key in earlier}
         first: dict[str, Any] = earlier.get("first", end)
         return first
 
     def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
-        """Return the outcome that was set aside at this revision; None if there is none. It lacks
-        "dead" if the job may have ended before this folder was made."""
+        """Return the outcome that ``reopen`` set aside for this revision, or None.
+
+        If the directory was restored from a replica, the result has no "dead" key.
+        """
         try:
             earlier: dict[str, Any] = json.loads(self._earlier.read_text())
         except FileNotFoundError:
@@ -277,12 +286,12 @@ class JobFolder:
         return earlier if earlier["revision"] == revision else None
 
     def write_restored(self, revision: int) -> None:
-        """Record that the job, at this revision, may have ended before this folder was made."""
+        """Record that this revision may have finished before the directory was restored."""
         atomic_file.write(self._earlier, json.dumps({"revision": revision, "first": {}}))
 
 
 def folders(jobs: Path) -> Iterator[JobFolder]:
-    """Yield the folders of all jobs, unordered."""
+    """Yield all job directories, in no particular order."""
     with os.scandir(jobs) as entries:
         for entry in entries:
             if entry.is_dir() and not entry.name.startswith("."):

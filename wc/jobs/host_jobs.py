@@ -1,4 +1,4 @@
-"""A host's jobs by its disk, which outranks a Redis that has returned older or empty."""
+"""List a host's jobs, trusting the disk over Redis, which may have lost data in a restart."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from wc.jobs.spec import JobSpec, SpecError
 
 
 def lost(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
-    """Return the jobs in the folder ``jobs`` that the driver has yet to register in Redis."""
+    """Return the jobs that exist on disk but are not registered in Redis."""
     known = {spec.name for spec in registered} | tombstones.read(jobs).keys()
     found = []
     for folder in folders(jobs):
         if folder.name not in known:
-            with suppress(SpecError):  # the driver refuses it, too
+            with suppress(SpecError):  # the driver also rejects such jobs
                 found += [spec] if (spec := folder.spec()) else []
     return found
 
 
 def current(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
-    """Return the registered and the lost jobs, without deleted ones, oldest first."""
+    """Return all jobs in Redis or on disk, oldest first, excluding deleted jobs."""
     deleted = tombstones.read(jobs)
     kept = [spec for spec in registered if spec.name not in deleted]
     return sorted([*kept, *lost(jobs, registered)], key=lambda spec: spec.created)

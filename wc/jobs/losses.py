@@ -1,8 +1,8 @@
-"""Splits that a job lost with a Redis: how many were recounted, and how many copied.
+"""Track how many splits had to be recounted or copied after Redis lost data.
 
-Each process that notices a loss writes a file of its own in the job's folder, so the numbers
-outlive the process and every Redis. They inform people alone; no program decides by them. A loss
-that was repaired before a process noticed it is missing.
+Each process records the losses it sees in its own file in the job directory, so the numbers survive
+both process and Redis restarts. They are used only for reporting. Losses that are repaired before
+any process notices them are not included.
 """
 
 from __future__ import annotations
@@ -13,14 +13,13 @@ from pathlib import Path
 
 from wc.core.files import atomic_file
 
-#: Prefix of the files' names, before the process' name.
+#: File name prefix, followed by the process name.
 _LOSSES = "losses."
 KINDS = ("recounted", "copied")
 
 
 def add(folder: Path, process: str, *, recounted: int = 0, copied: int = 0) -> None:
-    """Add to the losses that a process of this host has recorded. Without a folder of the job, or
-    on a full disk, nothing is recorded."""
+    """Add to a process's totals. Does nothing if the directory is missing or the disk is full."""
     if not recounted and not copied:
         return
     path = folder / f"{_LOSSES}{process}"
@@ -34,13 +33,13 @@ def add(folder: Path, process: str, *, recounted: int = 0, copied: int = 0) -> N
 
 
 def total(folder: Path) -> dict[str, int]:
-    """Return {"recounted", "copied"}, summed over the processes of this host."""
+    """Return the number of recounted and copied splits across all processes on this host."""
     recorded = [_read(path) for path in folder.glob(f"{_LOSSES}*") if path.suffix != ".part"]
     return {kind: sum(numbers[kind] for numbers in recorded) for kind in KINDS}
 
 
 def _read(path: Path) -> dict[str, int]:
-    """Read the losses of one process; zeros if a power cut has damaged the file."""
+    """Read one process's totals, or return zeros if the file is missing or corrupt."""
     try:
         numbers = json.loads(path.read_text())
         return {kind: int(numbers[kind]) for kind in KINDS}

@@ -1,6 +1,7 @@
-"""Progress of planning a job on this host, which may take a minute: a file beside the jobs.
+"""Report progress while a job is being planned, which can take a minute.
 
-The job has no folder yet. The process that plans it may be killed, so an old file is ignored.
+The job has no directory yet, so progress is written to a file in the jobs directory. Stale files
+are ignored because the planning process may have been killed.
 """
 
 from __future__ import annotations
@@ -14,21 +15,20 @@ from pathlib import Path
 from wc.core.files import atomic_file
 
 NAME = ".planning.json"
-#: Seconds between two writes; seconds after which a file is ignored.
+#: The minimum interval between writes, and the age at which the file is considered stale.
 WRITE_SECONDS, FRESH_SECONDS = 0.5, 10.0
 
 
 @contextmanager
 def writing(jobs: Path) -> Iterator[Callable[[int], None]]:
-    """Yield a function that takes the number of files seen so far. Removes the progress file at the
-    end."""
+    """Yield a callback that records the number of files scanned, and clean up on exit."""
     written = time.monotonic()
 
     def write(files: int) -> None:
         nonlocal written
         if time.monotonic() - written >= WRITE_SECONDS:
             written = time.monotonic()
-            with suppress(OSError):  # planning goes on with a full disk
+            with suppress(OSError):  # a full disk must not stop planning
                 atomic_file.write(jobs / NAME, json.dumps({"files": files}), durable=False)
 
     try:
@@ -38,7 +38,7 @@ def writing(jobs: Path) -> Iterator[Callable[[int], None]]:
 
 
 def read(jobs: Path) -> int | None:
-    """Return the number of files seen so far; None if no planning runs, or it has just begun."""
+    """Return the number of files scanned so far, or None if there is no recent progress."""
     try:
         if time.time() - (jobs / NAME).stat().st_mtime > FRESH_SECONDS:
             return None

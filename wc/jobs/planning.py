@@ -1,8 +1,12 @@
-"""A share: the files that planning dealt to one origin, and the manifest that they make. Pure.
+"""Build a manifest from a share, the set of files that planning assigned to one origin.
 
-{"files": [[path, size, mtime in ns, compression, whole]], "share": most small files in a split,
-"shared_bytes": most bytes in such a split (default: SHARED_BYTES)}.
-Every host computes the same manifest from a share, so each can know the manifests of all origins.
+A share is a dictionary with these keys:
+
+- "files": a list of [path, size, mtime in ns, compression, whole].
+- "share": the maximum number of small files per split.
+- "shared_bytes": the maximum size of such a split (default: SHARED_BYTES).
+
+The result is deterministic, so any host can compute any origin's manifest from its share.
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ def entries_of(share: Share, split_bytes: int) -> list[Entry]:
 
 
 def first_manifest(share: Share, spec: JobSpec, origin: str) -> Manifest:
-    """Return the manifest with which an origin starts."""
+    """Build an origin's initial manifest."""
     if spec.stream is None:
         return Manifest(spec.split_bytes, entries_of(share, spec.split_bytes))
     inputs = [_input(*row) for row in share["files"]]
@@ -43,5 +47,5 @@ def _input(
     offset: int = 0,
     length: int | None = None,
 ) -> FileSplit:
-    """Return the split of a whole file, or of a batch of its records."""
+    """Create a split for a whole file or for a batch of its records."""
     return FileSplit(path, offset, size if length is None else length, size, mtime_ns, compression)

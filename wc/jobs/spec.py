@@ -1,7 +1,7 @@
-"""A job's specification: its options and its origins.
+"""The job specification, which holds a job's options and participating hosts.
 
-It is written once, when the job is submitted, and is the same on every host and replica. An
-origin's files are listed in its manifest, not here.
+It is written once, when the job is submitted, and is identical on every host and replica. The input
+files are listed separately, in each origin's manifest.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 #: sorted set directly.
 COMMITS = ("delta", "fcall", "pipeline", "per-word")
 
-#: Fields that earlier versions refuse as unknown: each is left out if it has this value.
-LATER = {
+#: Fields that older versions reject. They are omitted from the JSON if they have these defaults.
+NEWER_FIELDS = {
     "encodings": (),
     "workers": (),
     "commit": COMMITS[0],
@@ -36,7 +36,7 @@ LATER = {
     "compressed": False,
 }
 
-#: Types that JSON yields for a field of each type.
+#: The JSON types accepted for each field annotation.
 _KINDS: dict[str, type | tuple[type, ...]] = {
     "str": str,
     "int": int,
@@ -49,23 +49,28 @@ _KINDS: dict[str, type | tuple[type, ...]] = {
 
 
 class SpecError(ValueError):
-    """A specification is invalid. The message says what is allowed, or what to do."""
+    """A job specification is invalid or conflicts with an existing job."""
 
 
 @dataclass(frozen=True)
 class JobSpec:
-    """A job's options. Raises SpecError.
+    """A job's options. Invalid values raise SpecError.
 
-    ``split_bytes``: size of a split, in bytes. ``batch``: splits per claim. ``created``: seconds
-    since the epoch. ``speculate``: idle workers run speculative copies of stragglers.
-    ``write_quorum``: replicas that must acknowledge a commit; 0: as the hosts' configuration says.
-    ``publish``: number of most frequent words to publish; 0: all. ``encodings``: those of the files
-    that earlier versions cannot read, so that these refuse the job. ``workers``: the only ones that
-    count it, such as h1/worker-0; all if empty. ``commit``: one of COMMITS. ``stream``: options of
-    a stream. ``tasks``: options of one half of a map-reduce job. ``rules``: number of the rules by
-    which the tokenizer finds words (wc/text/tokenizers.py). ``manual_repair``: only a command
-    copies splits between replicas, or lets a driver adopt them. ``compressed``: workers compress
-    their deltas.
+    - ``split_bytes``: the split size in bytes.
+    - ``batch``: the number of splits that a worker claims at once.
+    - ``created``: the creation time, as a Unix timestamp.
+    - ``speculate``: whether idle workers run speculative copies of stragglers.
+    - ``write_quorum``: how many replicas must acknowledge a commit, or 0 for the host's default.
+    - ``publish``: how many of the most frequent words to publish, or 0 for all.
+    - ``encodings``: input formats that older versions cannot read. Listing them here makes those
+      versions reject the job.
+    - ``workers``: the workers allowed to run the job, such as h1/worker-0. Empty means all.
+    - ``commit``: one of COMMITS.
+    - ``stream``: the stream options, if the job is a stream.
+    - ``tasks``: the task options, if the job is one phase of a map-reduce job.
+    - ``rules``: the version of the tokenizer rules (wc/text/tokenizers.py).
+    - ``manual_repair``: whether splits are copied or adopted only at the user's request.
+    - ``compressed``: whether workers compress their deltas.
     """
 
     name: str
@@ -108,28 +113,29 @@ class JobSpec:
 
     @property
     def has_deltas(self) -> bool:
-        """True if workers commit deltas, which are folded into the sorted set at the end; else the
-        counts are in the sorted set alone, from the first split on."""
+        """True if workers commit deltas rather than updating the sorted set directly."""
         return self.commit == "delta"
 
     @property
     def rule(self) -> str:
-        """The name of the tokenizer with the job's rules."""
+        """The tokenizer name including its rules version, such as "letters-2"."""
         return self.tokenizer if self.rules == 1 else f"{self.tokenizer}-{self.rules}"
 
     def to_json(self) -> str:
         values = asdict(self)
         values |= {name: msgspec.to_builtins(values[name]) for name in ("stream", "tasks")}
-        for name, default in LATER.items():
+        for name, default in NEWER_FIELDS.items():
             if values[name] == default:
                 del values[name]
         return json.dumps(values, sort_keys=True)
 
     @classmethod
-    @lru_cache(16384)  # drivers, workers and repairs read all jobs again and again
+    @lru_cache(16384)  # drivers, workers and repair parse the same jobs repeatedly
     def from_json(cls, text: str | bytes) -> JobSpec:
-        """Parse a specification. Raises SpecError, also for options of a later version: callers may
-        rely on every value."""
+        """Parse and validate a specification.
+
+        Raises SpecError if it is invalid or uses options from a newer version.
+        """
         try:
             raw = json.loads(text)
             if unknown := sorted(raw.keys() - {field.name for field in fields(cls)}):

@@ -1,6 +1,6 @@
-"""Options that make a job a stream: its inputs become due one after the other.
+"""Options for streams, which are jobs whose inputs arrive over time.
 
-They are part of the job's specification, and the same on all hosts.
+They are part of the job specification and are the same on all hosts.
 """
 
 from __future__ import annotations
@@ -9,17 +9,17 @@ import msgspec
 
 from wc.jobs.manifests.schedule import Schedule
 
-#: At the in-flight limit, an input that is due waits, is dropped, or waits while more workers are
-#: started.
+#: What to do with new input at the in-flight limit: wait, drop it, or wait and add workers.
 POLICIES = ("block", "shed", "scale")
 
 
 class Stream(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A stream's options.
 
-    ``policy``: one of POLICIES. ``most_inputs``, ``most_bytes``: in-flight limits, for all origins
-    together. ``window``: length in seconds of each window, whose most frequent words are kept; 0:
-    no windows. ``watch``: a folder whose new files are the inputs, instead of a schedule.
+    - ``policy``: one of POLICIES.
+    - ``most_inputs``, ``most_bytes``: the in-flight limits across all origins.
+    - ``window``: the window length in seconds for tracking top words, or 0 to disable windows.
+    - ``watch``: a directory to watch for new files, instead of sending files on a schedule.
     """
 
     schedule: Schedule

@@ -1,8 +1,9 @@
-"""The request that prepares a job on an origin, as the controller writes it and the host reads it.
+"""Encode and decode the request that the controller sends to prepare a job on a host.
 
-It is a JSON object: the members of the origin's share (wc/jobs/planning.py), "spec", and last
-"peers", the shares of other origins by name. To write or parse millions of files takes seconds, so
-the controller writes each share once, and the host stores the peers unparsed.
+The request is a JSON object containing the host's share of the files (wc/jobs/planning.py), then
+"spec", and finally "peers", which holds the other hosts' shares. Encoding or parsing millions of
+files takes seconds, so the controller encodes each share only once and the host stores "peers"
+without parsing it.
 """
 
 from __future__ import annotations
@@ -14,12 +15,12 @@ from typing import Any
 
 from wc.jobs.spec import JobSpec
 
-#: What precedes the value of a member.
+#: Matches a JSON key and the punctuation around it.
 KEY = re.compile(r'\s*[{,]\s*"(\w+)"\s*:\s*')
 
 
 class Submission:
-    """A job with the shares of all its origins."""
+    """A job specification and the files assigned to each host."""
 
     def __init__(self, spec: JobSpec, shares: Mapping[str, Mapping[str, Any]]) -> None:
         self.spec = spec
@@ -29,14 +30,14 @@ class Submission:
         }
 
     def request(self, origin: str) -> str:
-        # With shared files, any origin may adopt another's splits, even if it never reached it.
+        # With shared files, a host may have to adopt splits from a host it has never reached.
         others = [name for name in self._shares if name != origin and self.spec.shared]
         peers = _object({name: _object(self._shares[name]) for name in others})
         return _object({**self._shares[origin], "spec": self.spec.to_json(), "peers": peers})
 
 
 def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
-    """Return the specification, the share, and the peers as JSON. Raises ValueError, SpecError."""
+    """Parse a request into (spec, share, raw peers JSON). Raises ValueError or SpecError."""
     members: dict[str, Any] = {}
     end, peers = 0, "{}"
     while key := KEY.match(request, end):
@@ -50,5 +51,5 @@ def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
 
 
 def _object(members: Mapping[str, str]) -> str:
-    """Return the JSON object of members that are JSON already."""
+    """Build a JSON object from values that are already JSON-encoded."""
     return "{" + ", ".join(f"{json.dumps(key)}: {text}" for key, text in members.items()) + "}"

@@ -1,7 +1,8 @@
-"""Options that make a job one half of a map-reduce job: its splits are tasks, its words counters.
+"""Options for the jobs that run map and reduce tasks.
 
-They are part of the job's specification, and the same on all hosts. The first job does the map
-tasks, the second one the reduce tasks.
+A map-reduce job runs as two ordinary jobs, one per phase. Each split represents a task, and the
+word counts hold the task counters. The options are part of the job specification and are the same
+on all hosts.
 """
 
 from __future__ import annotations
@@ -15,11 +16,14 @@ import msgspec
 
 
 class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """``app``: path of the app's file, for messages; ``source``: its content. ``folder`` is on a
-    file system that all hosts share (wc/mapreduce/job.py). ``output``: its path or URL.
+    """The options for one phase of a map-reduce job.
 
-    ``maps``: for reduce tasks, the job that did the map tasks. ``most_bad``: number of records for
-    which the app may fail, in each map task. ``seconds``: time limit of a task.
+    - ``app``, ``source``: the app's path (used in messages) and source code.
+    - ``folder``: the intermediate directory, on a shared file system (wc/mapreduce/job.py).
+    - ``output``: the output path or URL.
+    - ``maps``: in the reduce phase, the name of the job that ran the map tasks.
+    - ``most_bad``: how many bad records each map task may skip.
+    - ``seconds``: the time limit for each task.
     """
 
     kind: Literal["map", "reduce"]
@@ -35,9 +39,9 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     seconds: float = 600.0
 
     def remove_files(self) -> None:
-        """Remove the intermediate files. Tasks that still run can then make no new ones."""
+        """Remove the intermediate files, and prevent running tasks from creating more."""
         folder = Path(self.folder)
         gone = folder.with_name(f"{folder.name}.deleted")
-        with suppress(OSError):  # it is gone, or another host removes it
+        with suppress(OSError):  # already removed, possibly by another host
             folder.rename(gone)
         shutil.rmtree(gone, ignore_errors=True)

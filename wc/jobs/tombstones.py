@@ -1,8 +1,8 @@
-"""Tombstones on a host's disk: names of deleted jobs, which peers must not bring back.
+"""Tombstones, which record deleted jobs on disk so that other hosts cannot resurrect them.
 
-A tombstone is never removed: a host may return after any time, and the name is the identity of the
-job's dots. So a name is not used twice (docs/design.md). The replicas have the same tombstones in
-`wc:deleted`.
+Tombstones never expire, because a host can come back after an arbitrarily long outage. A job's dots
+are identified by its name, so names are never reused (docs/design.md). Replicas keep the same
+tombstones in `wc:deleted`.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from pathlib import Path
 
 from wc.core.files import atomic_file
 
-#: The name of a deleted job -> its origins, which are part of its Redis keys.
+#: Maps each deleted job's name to its origins, which are needed to find its Redis keys.
 Tombstones = Mapping[str, Collection[str]]
 
 NAME = ".deleted"
 
 
 def read(jobs: Path) -> dict[str, list[str]]:
-    """Read the tombstones of the host whose job folders are in ``jobs``."""
+    """Read the tombstones from a host's jobs directory."""
     try:
         tombstones: dict[str, list[str]] = json.loads((jobs / NAME).read_text())
     except FileNotFoundError:
@@ -30,7 +30,7 @@ def read(jobs: Path) -> dict[str, list[str]]:
 
 
 def add(jobs: Path, tombstones: Tombstones) -> None:
-    """Add tombstones. Durable, and safe while other processes add some."""
+    """Durably add tombstones. It is safe to call this from several processes at once."""
     with (jobs / f"{NAME}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         stored = read(jobs)

@@ -1,7 +1,6 @@
-"""The wake-up pipe: a named pipe beside the jobs, by which a driver learns of a new job at once.
+"""A named pipe that wakes the driver as soon as a job is submitted.
 
-The driver also checks its jobs at intervals, and when it starts. So a notification that no driver
-reads is no error.
+The driver also scans for jobs periodically and at startup, so a missed notification is harmless.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ NAME = ".doorbell"
 
 
 class WakeupPipe:
-    """The driver's end of the pipe. Raises OSError if no pipe can be made."""
+    """The driver's end of the pipe. Raises OSError if the pipe cannot be created."""
 
     def __init__(self, jobs: Path) -> None:
         path = jobs / NAME
@@ -25,11 +24,11 @@ class WakeupPipe:
                 path.unlink()
         with suppress(FileExistsError):
             os.mkfifo(path, 0o600)
-        # Open for writing too: else reads return end-of-file once the first writer has closed it.
+        # Open for writing too. Otherwise, reads would return EOF once the first writer closes.
         self._pipe = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
 
     def wait(self, seconds: float) -> bool:
-        """Return True after a notification since the last call, or False after ``seconds``."""
+        """Wait up to ``seconds``, and return True if notified since the last call."""
         notified = bool(select.select([self._pipe], [], [], seconds)[0])
         if notified:
             with suppress(BlockingIOError):
@@ -41,7 +40,7 @@ class WakeupPipe:
 
 
 def notify(jobs: Path) -> None:
-    """Make the driver of these jobs check them at once, if it runs."""
+    """Wake the driver, if it is running, so that it checks its jobs immediately."""
     with suppress(OSError):
         pipe = os.open(jobs / NAME, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:

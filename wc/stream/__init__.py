@@ -1,1 +1,1 @@
-"""Send a stream's files on schedule, and measure their latency. Runs on hosts."""
+"""Host-side code that sends a stream's files on schedule and measures their latency."""

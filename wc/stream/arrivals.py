@@ -1,15 +1,14 @@
-"""New files of a watched folder: each becomes an input once, when it is complete.
+"""Add each new file in a watched directory to a stream as soon as the file is complete.
 
-A file is complete when its writer has closed it, or when it was renamed or linked into place. A
-closed file is taken after a short delay, as its writer may still rename it. Ignored are names that
-begin with a dot or end like a temporary file's, and files older than the stream. A file that is
-written again replaces its earlier version, and so does one that is renamed or compressed, as logs
-are when they are rotated.
+A file is complete when it is closed, or when it is renamed or linked into place. Closed files are
+picked up after a short delay in case the writer renames them. Hidden files, temporary files and
+files older than the stream are ignored. A file that is rewritten, renamed or compressed (as in log
+rotation) replaces its previous version.
 
-Each arrival is recorded on disk before it is injected. So a driver that restarts takes no file
-twice, and finds the files that came while nobody watched. Nobody knows whether these are complete,
-so it waits until they have not changed for some seconds. Files that cannot be counted are recorded
-as well (wc/stream/left_out.py).
+Each arrival is recorded on disk before it is sent. After a restart, this lets the driver skip files
+it has already sent and find files that arrived while it was down. Those files may be incomplete, so
+it waits until they have been unchanged for a few seconds. Files that cannot be counted are recorded
+separately (wc/stream/left_out.py).
 """
 
 from __future__ import annotations
@@ -41,48 +40,50 @@ from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.stream.left_out import LeftOut, is_temporary
 from wc.stream.watched_folder import cannot_watch, watch
 
-#: In the job's folder: a line for each file that has arrived; a line for each split whose file was
-#: renamed.
+#: Files in the job directory that log arrivals and the splits of renamed files.
 NAME, RENAMED = "arrivals.jsonl", "renamed.jsonl"
-#: Seconds for which a closed file may still be renamed; seconds for which a file that came while
-#: nobody watched must not have changed.
+#: How long to wait for a rename after a file is closed, and how long a file that arrived unobserved
+#: must stay unchanged.
 RENAME_SECONDS, QUIET_SECONDS = 0.05, 5.0
-#: Seconds between two checks for arrivals, and between two checks that the folder is watched.
+#: How often to check for arrivals, and how often to check that the watch is still active.
 POLL_SECONDS, RETRY_SECONDS = 0.01, 1.0
 
 
 class Arrivals(FileSystemEventHandler):
-    """Watches ``folder`` for files that arrive after ``since``, in seconds since the epoch.
+    """Watches ``folder`` for files that arrive after the Unix time ``since``.
 
-    ``job`` is the job's folder. While ``folder`` cannot be watched, ``trouble`` says why.
+    ``job`` is the job directory. If ``folder`` cannot be watched, ``trouble`` holds the reason.
     """
 
     def __init__(self, folder: str, since: float, job: Path) -> None:
         self._folder, self._since, self._job = folder, since, job
         self._left_out = LeftOut(job)
-        # Complete files: the time (monotonic seconds) from which each may be taken, by path. Of
-        # those that were renamed, the earlier path.
+        # The monotonic time at which each complete file can be picked up, and the previous path of
+        # each renamed file.
         self._ready: dict[str, float] = {}
         self._renamed: dict[str, str] = {}
-        self._unfinished: set[str] = set()  # files that were written, and not closed
-        self._unwatched: set[str] = set()  # files that came while nobody watched
+        self._unfinished: set[str] = set()  # files that are still open for writing
+        self._unwatched: set[str] = set()  # files that arrived while the watch was down
         self._lock = threading.Lock()
         self._observer: InotifyObserver | None = None
-        self._watched: tuple[int, int] | None = None  # device and inode of the watched folder
+        self._watched: tuple[int, int] | None = None  # the watched directory's device and inode
         self._has_lost_events, self._has_record = False, True
         self._check_at = 0.0  # monotonic seconds
         self.trouble = ""
-        #: Time until which the manifest has all arrivals, in seconds since the epoch.
+        #: The manifest includes every file that arrived before this Unix time.
         self.complete_until = 0.0
 
     def begin(self, manifest: StreamManifest, known: int = 0) -> None:
-        """Add the recorded arrivals to the manifest, and begin to watch the folder. ``known``: the
-        last split that a replica has. If the record lacks it, new files cannot be numbered."""
+        """Replay the arrival log into the manifest and start watching the directory.
+
+        ``known`` is the highest split number on any replica. If the log stops short of it, new
+        files cannot be numbered safely, so the directory is not watched.
+        """
         for due, *row in json_lines.read(self._job / NAME):
             manifest.append(FileSplit(*row), due)
         for (seq,) in json_lines.read(self._job / RENAMED):
             manifest.retract_renamed(seq)
-        if manifest.total:  # a driver may have died before it flushed them
+        if manifest.total:  # the previous driver may have died before syncing the log
             json_lines.append(self._job / NAME, [])
         self._has_record = manifest.total >= known
         if self._has_record:
@@ -94,7 +95,7 @@ class Arrivals(FileSystemEventHandler):
             )
 
     def _keep_watching(self, manifest: StreamManifest) -> None:
-        """Watch the folder, unless it is watched. It may be gone or replaced, and come back."""
+        """Start the watch, or restart it if the directory has been removed or replaced."""
         if time.monotonic() < self._check_at:
             return
         self._check_at = time.monotonic() + RETRY_SECONDS
@@ -118,10 +119,10 @@ class Arrivals(FileSystemEventHandler):
         return self._observer is not None and any(e.is_alive() for e in self._observer.emitters)
 
     def _add_earlier(self, manifest: StreamManifest) -> None:
-        """Add the files that came while nobody watched."""
+        """Scan for files that arrived while the directory was not being watched."""
         with os.scandir(self._folder) as entries:
             for entry in entries:
-                # A link is as new as itself, not as its file.
+                # For a symlink, use the age of the link rather than its target.
                 changed = entry.stat(follow_symlinks=False).st_ctime
                 if changed <= self._since or not entry.is_file():
                     continue
@@ -145,7 +146,7 @@ class Arrivals(FileSystemEventHandler):
             isinstance(event, FileAttribEvent) and path in self._left_out
         ):
             self._add(path, RENAME_SECONDS)
-        elif isinstance(event, FileCreatedEvent) and _is_link(path):  # nobody closes it
+        elif isinstance(event, FileCreatedEvent) and _is_link(path):  # links get no close event
             self._add(path, 0.0)
         elif isinstance(event, FileCreatedEvent | FileModifiedEvent):
             if self._is_input(path):
@@ -170,8 +171,10 @@ class Arrivals(FileSystemEventHandler):
                 self._ready[path] = time.monotonic() + delay
 
     def take(self, manifest: StreamManifest) -> bool:
-        """Add new arrivals to the manifest. Returns True if there are any. Raises OSError if they
-        cannot be recorded; a later call takes them."""
+        """Add new arrivals to the manifest, and return True if there were any.
+
+        Raises OSError if they cannot be recorded, in which case the next call tries again.
+        """
         if not self._has_record:
             return False
         self._keep_watching(manifest)
@@ -196,8 +199,11 @@ class Arrivals(FileSystemEventHandler):
         return has_arrived
 
     def _record(self, manifest: StreamManifest, earlier: dict[str, str]) -> bool:
-        """Record files, and then add them to the manifest. ``earlier``: {path: its earlier path,
-        or ""}. Returns True if any is new. Raises OSError."""
+        """Log new files and add them to the manifest. Return True if there were any.
+
+        ``earlier`` maps each path to its previous path, or to "" if the file was not renamed.
+        Raises OSError.
+        """
         files = [file for path in earlier if (file := self._inspect(path))]
         files = [file for file in files if not manifest.contains(file)]
         if files:
@@ -206,7 +212,7 @@ class Arrivals(FileSystemEventHandler):
                 for file in files
                 if (seq := manifest.latest(earlier[file.path]) or _uncompressed(file, manifest))
             ]
-            # In this order, so that a driver that dies in between takes the new name again.
+            # Log the rename first. If the driver dies in between, it will rediscover the new name.
             if renamed:
                 json_lines.append(self._job / RENAMED, [[seq] for seq in renamed])
             for seq in renamed:
@@ -218,7 +224,7 @@ class Arrivals(FileSystemEventHandler):
         return bool(files)
 
     def take_last(self, manifest: StreamManifest) -> None:
-        """Stop watching. Add the files that are complete, and record those that are not."""
+        """Stop watching, add the remaining complete files and record the rest as skipped."""
         self.end()
         deadline = time.monotonic() + QUIET_SECONDS + RENAME_SECONDS
         while self._ready and time.monotonic() < deadline:
@@ -234,7 +240,7 @@ class Arrivals(FileSystemEventHandler):
             self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
 
     def _may_grow(self, path: str) -> bool:
-        """Return True if a file came while nobody watched, and has changed a moment ago."""
+        """Return True if a file that arrived unobserved may still be growing."""
         if path not in self._unwatched:
             return False
         with suppress(FileNotFoundError):
@@ -242,7 +248,7 @@ class Arrivals(FileSystemEventHandler):
         return False
 
     def _inspect(self, path: str) -> FileSplit | None:
-        """Return the file as a split; None, and record the reason, if it cannot be counted."""
+        """Return a split for the file, or record why it cannot be counted and return None."""
         file, reason = None, ""
         try:
             file = inspect(path, "whitespace", "replace")
@@ -251,19 +257,23 @@ class Arrivals(FileSystemEventHandler):
         except InputError as error:
             reason = str(error)
         self._left_out.note(path, reason)
-        return file and FileSplit(path, 0, file.size, file.size, file.mtime_ns, file.compression)
+        if file is None:
+            return None
+        return FileSplit(path, 0, file.size, file.size, file.mtime_ns, file.compression)
 
 
 def _is_link(path: str) -> bool:
-    """Return True for a symbolic link, and for a file with several names."""
+    """Return True if the path is a symlink or has multiple hard links."""
     with suppress(FileNotFoundError):
         return os.path.islink(path) or os.stat(path).st_nlink > 1
     return False
 
 
 def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
-    """Return the split of the file that gzip or the like has replaced by ``file``; 0 without one.
-    They keep the file's time, in seconds at least."""
+    """If ``file`` is a compressed replacement for an earlier input, return that input's split.
+
+    Returns 0 otherwise. This relies on tools such as gzip preserving the mtime to the second.
+    """
     path = file.path.rpartition(".")[0]
     seq = manifest.latest(path) if file.compression in DECOMPRESSORS else 0
     same = seq and manifest.inputs[seq - 1].mtime_ns // 10**9 == file.mtime_ns // 10**9

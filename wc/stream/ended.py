@@ -1,7 +1,7 @@
-"""An ended stream's files, which can be revised like those of other jobs.
+"""Allow a finished stream's files to be updated or retracted like those of any other job.
 
-Each split becomes an entry of a manifest without schedule, so that a number still means the same
-split.
+The stream's manifest is converted to a regular manifest with one entry per split, which preserves
+the sequence numbers.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from wc.stream import left_out
 
 
 def fixed_reason(spec: JobSpec) -> str:
-    """Return why the files of a job cannot be revised; "" if they can."""
+    """Return the reason why a job's files cannot be revised, or "" if they can."""
     if spec.stream is None:
         return ""
     if spec.stream.schedule.loop:
@@ -30,8 +30,10 @@ def fixed_reason(spec: JobSpec) -> str:
 
 
 def revisable(folder: JobFolder) -> Manifest:
-    """Return a job's manifest in a form that can be revised. Raises ValueError for a stream that
-    has not ended, or that cannot be revised."""
+    """Return a job's manifest in a form that can be revised.
+
+    Raises ValueError if the job is a stream that is still running or does not support revisions.
+    """
     manifest, spec = folder.manifest(), folder.spec()
     if spec is None or not isinstance(manifest, StreamManifest):
         return manifest
@@ -50,8 +52,10 @@ def revisable(folder: JobFolder) -> Manifest:
 
 
 def counted_from_ns(folder: JobFolder) -> int:
-    """Return the time (ns) from which on a file that changes may not be the one counted: that of
-    the plan, or a stream's end."""
+    """Return the cutoff time in ns for detecting replaced files.
+
+    This is when the job was planned or, for a stream, when it finished.
+    """
     if (spec := folder.spec()) and spec.stream:
         with suppress(FileNotFoundError):
             return (folder.path / "outcome.json").stat().st_mtime_ns
@@ -59,8 +63,7 @@ def counted_from_ns(folder: JobFolder) -> int:
 
 
 def ignored(folder: JobFolder) -> list[str]:
-    """Return the files in the folder that a stream watched, if any, which it did not count on
-    purpose."""
+    """Return the files that a stream deliberately skipped in its watched directory."""
     spec = folder.spec()
     if not (spec and spec.stream and spec.stream.watch):
         return []

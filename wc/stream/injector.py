@@ -1,11 +1,11 @@
-"""Injection of one origin's splits when they are due, however fast they are counted.
+"""Enqueue a stream's splits on schedule, regardless of how fast they are being counted.
 
-The schedule is an open loop: it does not wait for splits in flight, so a slow system shows as
-latency and not as a lower load. If the limit in flight is reached, due splits wait or are dropped.
-The wait is part of their latency. A dropped split is retracted, on every replica.
+The load is open-loop, so a slow system shows up as higher latency rather than a lower input rate.
+At the in-flight limit, splits either wait or are dropped. Waiting counts toward their latency, and
+dropped splits are retracted on every replica.
 
-The queue reports its length with each injection. It is first in, first out, so the splits in it are
-taken to be the last ones that were injected.
+Each enqueue call returns the queue length. Because the queue is FIFO, the splits in it are assumed
+to be the most recently sent.
 """
 
 from __future__ import annotations
@@ -29,27 +29,27 @@ from wc.stream.arrivals import POLL_SECONDS, Arrivals
 
 log = logging.getLogger(__name__)
 
-#: Maximum number of splits that one call injects.
+#: Maximum number of splits to enqueue per call.
 CALL_SPLITS = 200
-#: Seconds between two checks for room in flight; seconds until an unreachable replica is retried.
+#: Retry intervals for when the in-flight limit is reached and when a replica is unreachable.
 ROOM_SECONDS, RETRY_SECONDS = 0.005, 0.1
-#: Seconds between two checks that the queue's Redis has all injected splits, while none is due.
+#: How often an idle injector checks whether Redis has lost splits.
 LOSS_SECONDS = 1.0
-#: Share of a Redis' memory that may be in use when all splits in flight are counted. Their counts
-#: are assumed to take at most as many bytes as their text. Compaction needs the rest.
+#: The fraction of Redis's memory that may be in use once all in-flight splits are counted, assuming
+#: that counts are no larger than their text. The rest is reserved for compaction.
 FULL = 0.8
-#: Seconds between two measurements of that memory, and the same while there is no room.
+#: How often to measure Redis's memory use, normally and while blocked.
 MEMORY_SECONDS, FULL_SECONDS = 1.0, 0.1
 
 
 class SplitsLost(Exception):
-    """The queue's Redis has returned to an earlier state, and lacks injected splits."""
+    """Redis has rolled back to an earlier state and lost queued splits."""
 
 
 class Injector(threading.Thread):
-    """Injects the splits of ``manifest`` from the queue's high-water mark on.
+    """A thread that enqueues a manifest's splits, starting after the queue's high-water mark.
 
-    When the limit in flight is reached, it drops due splits if ``drops_when_full``, else it waits.
+    At the in-flight limit, it drops splits if ``drops_when_full`` is set and waits otherwise.
     """
 
     def __init__(
@@ -76,21 +76,20 @@ class Injector(threading.Thread):
         self.max_inputs = max(1, stream.most_inputs // manifest.of)
         self._most_bytes = max(1, stream.most_bytes // manifest.of)
         self._stop_event = threading.Event()
-        # The byte of the manifest up to which all Redis have memory, the time at which that was
-        # measured (monotonic seconds), and a message about the fullest Redis.
+        # How many bytes of the manifest fit in every Redis server, the monotonic time of that
+        # measurement, and a message about the fullest server.
         self._memory_until, self._measured_at, self._fullest = 0.0, 0.0, ""
-        # The last split that was put into the queue, and the dots that were settled before that.
+        # The last split enqueued, and the dots that were already settled when sending started.
         self._queued, self._settled_before = 0, b""
-        #: The reason why due splits are not injected; "" if they are.
+        #: Why sending is blocked, or "" if it is not.
         self.blocked_reason = ""
-        #: Total seconds for which due splits were not injected.
+        #: Total time spent blocked, in seconds.
         self.waited = 0.0
-        #: The number of the last injected split, the number of splits in the queue, and the number
-        #: of the last split that was injected or dropped.
+        #: The last split sent, the queue length, and the last split either sent or dropped.
         self.high = self.backlog = self.done = 0
         #: Number of dropped inputs.
         self.shed = 0
-        #: True when all splits were injected or dropped.
+        #: True once every split has been sent or dropped.
         self.finished = False
 
     def run(self) -> None:
@@ -111,13 +110,13 @@ class Injector(threading.Thread):
                 self._wait(1.0, "unexpected error, see the driver log")
 
     def end(self) -> None:
-        """Stop the injection, and return when no call is under way."""
+        """Stop sending and wait for the thread to exit."""
         self._stop_event.set()
         if self.is_alive():
             self.join()
 
     def figures(self) -> dict[str, Any]:
-        """Return the injection's part of a recorded line (wc/stream/recorder.py)."""
+        """Return the injector's metrics for the recorder (wc/stream/recorder.py)."""
         until = self._manifest.inputs_until
         with suppress(Unavailable):
             self.backlog = self._queue.backlog(self._origin)
@@ -132,17 +131,17 @@ class Injector(threading.Thread):
 
     @property
     def in_flight(self) -> tuple[int, int]:
-        """The inputs and bytes that are injected and not settled."""
+        """The number of inputs and bytes that have been sent but are not yet settled."""
         first = max(0, self.high - self.backlog)
         inputs, size = self._manifest.inputs_until, self._manifest.bytes_until
         return inputs(self.high) - inputs(first), size(self.high) - size(first)
 
     def _inject(self) -> None:
-        """Inject from the queue's high-water mark on. A Redis that lost writes has set it back."""
+        """Send splits after the queue's high-water mark, which moves back if Redis loses data."""
         status = self._home.job(self._job).status([self._origin]).origins[self._origin]
         settled = self._settled_before = self._settled()
         self.high = self._queued = status.high
-        if self._sheds:  # otherwise, retracted splits are those of replaced files
+        if self._sheds:  # under other policies, a retraction means that a file was replaced
             dropped = self._home.job(self._job).dot_sets(self._origin).retracted
             self.shed = self._inputs(dropped)
         self.backlog = self._queue.backlog(self._origin)
@@ -178,9 +177,9 @@ class Injector(threading.Thread):
         self.finished = not self._stop_event.is_set()
 
     def _has_arrived(self) -> bool:
-        """Wait for the next file in the watched folder. Returns False when the stream has ended.
+        """Wait for the next file in the watched directory. Return False if the stream has ended.
 
-        A host that does not watch the folder itself only waits for the end.
+        Hosts that are not watching the directory just wait for the stream to end.
         """
         schedule, checked = self._manifest.schedule, time.monotonic()
         while self._grows and not self._stop_event.is_set():
@@ -196,15 +195,17 @@ class Injector(threading.Thread):
         return False
 
     def _require_queued(self) -> None:
-        """Raise SplitsLost if the queue's Redis restarted with older data. Its client connects
-        anew, and would not tell."""
+        """Raise SplitsLost if Redis restarted with older data.
+
+        This needs an explicit check because the client reconnects silently.
+        """
         if self._queue.high(self._origin) < self._queued:
             raise SplitsLost
 
     def _ready(self, seq: int, inputs: float = inf, size: float = inf) -> list[DueSplit]:
-        """Return the due splits from ``seq`` on: at least one, at most CALL_SPLITS.
+        """Return between 1 and CALL_SPLITS splits that are due, starting at ``seq``.
 
-        The last of them may exceed the limits ``inputs`` and ``size`` (bytes).
+        The last split may push the batch over the ``inputs`` and ``size`` (bytes) limits.
         """
         now, manifest = time.time(), self._manifest
         ready: list[DueSplit] = []
@@ -239,7 +240,7 @@ class Injector(threading.Thread):
         return f"{plural(size, 'byte')} in flight" if size >= self._most_bytes else self._fullest
 
     def _measure_memory(self) -> None:
-        """Measure the free memory of every Redis; each origin may use an equal share of it."""
+        """Measure the free memory on each Redis server and divide it equally among the origins."""
         settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
         self._memory_until, self._measured_at = inf, time.monotonic()
         for name, info in self._replicas.ask_all(lambda replica: replica.server()).items():
@@ -254,8 +255,11 @@ class Injector(threading.Thread):
         return sum(until(seq) - until(seq - 1) for seq in bitmap.members(splits))
 
     def _shed(self, splits: list[DueSplit]) -> None:
-        """Drop splits, without those that were dropped before an answer was lost. They are dropped
-        once the queue's Redis says so: if no replica knows it, workers count them at the end."""
+        """Drop splits by retracting them, skipping any that an earlier attempt already dropped.
+
+        The queue's replica must acknowledge the retraction. If no replica recorded it, workers
+        would still count the splits when the stream ends.
+        """
         new = [due for due in splits if not bitmap.contains(self._settled_before, due.seq)]
         marks = [(due.seq, b"") for due in new]
         answers = self._replicas.ask_all(

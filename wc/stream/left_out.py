@@ -1,7 +1,7 @@
-"""The files of a watched folder that a stream does not count, with the reasons.
+"""Track which files in a watched directory could not be counted, and why.
 
-A line is appended for each change, so the list survives the driver. A file leaves the list when it
-is counted after all.
+Changes are appended to a log so that the list survives driver restarts. A file is removed from the
+list if it is counted later.
 """
 
 from __future__ import annotations
@@ -16,22 +16,21 @@ from wc.core.files.printable import printable
 
 log = logging.getLogger(__name__)
 
-#: In the job's folder: lines [path, reason]; the reason is "" once the file counts.
+#: A log of [path, reason] rows in the job directory. An empty reason clears the entry.
 NAME = "left_out.jsonl"
 
 TEMPORARY = (".tmp", ".part", ".crdownload", ".swp", "~")
-#: vim creates and deletes a file of this name, to see if it may.
+#: Vim creates and deletes a file with this name to test whether a directory is writable.
 VIM_TEST = "4913"
 
 
 def is_temporary(name: str) -> bool:
-    """Return True if a stream ignores files of this name."""
+    """Return True for the names of hidden and temporary files, which streams ignore."""
     return name.startswith(".") or name.endswith(TEMPORARY) or name == VIM_TEST
 
 
 def ignored(folder: str, since: float) -> list[str]:
-    """Return the files of a folder that a stream ignores: temporary ones, and those older than
-    ``since``, in seconds since the epoch."""
+    """Return the files in ``folder`` that are temporary or older than the Unix time ``since``."""
     with os.scandir(folder) as entries:
         return [
             entry.path
@@ -41,14 +40,16 @@ def ignored(folder: str, since: float) -> list[str]:
 
 
 def read(job: Path) -> dict[str, str]:
-    """Return {path: reason} of the files that the stream in the folder ``job`` has left out."""
+    """Return a stream's skipped files as {path: reason}, given its job directory."""
     reasons: dict[str, str] = dict(json_lines.read(job / NAME))
     return {path: reason for path, reason in reasons.items() if reason}
 
 
 def as_dead(job: Path, host: str) -> dict[str, Any]:
-    """Return the list in the form of dead splits, which all summaries show: {HOST/FOLDER/FILE:
-    error}."""
+    """Format the skipped files like failed splits, so that they appear in job summaries.
+
+    The keys have the form HOST/DIRECTORY/FILE.
+    """
     return {
         f"{host}/{printable('/'.join(path.split('/')[-2:]))}": {"error": reason, "path": path}
         for path, reason in read(job).items()
@@ -56,12 +57,12 @@ def as_dead(job: Path, host: str) -> dict[str, Any]:
 
 
 def clear(job: Path) -> None:
-    """Empty the list, once an update has counted all files of the folder."""
+    """Clear the list of skipped files after an update has counted the whole directory."""
     (job / NAME).unlink(missing_ok=True)
 
 
 class LeftOut:
-    """The list of one stream, whose folder is ``job``."""
+    """The list of files that a stream has skipped, stored in the directory ``job``."""
 
     def __init__(self, job: Path) -> None:
         self._job = job
@@ -71,7 +72,7 @@ class LeftOut:
         return path in self._reasons
 
     def note(self, path: str, reason: str) -> None:
-        """Record why a file is left out; "" if it is not. Raises OSError."""
+        """Record why a file was skipped. An empty reason clears the entry. Raises OSError."""
         if self._reasons.get(path, "") == reason:
             return
         json_lines.append(self._job / NAME, [[path, reason]])

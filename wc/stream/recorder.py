@@ -1,7 +1,7 @@
-"""The recording of a job: one line of measurements per second, in the job's folder on each host.
+"""Record a job's metrics once per second in the job directory on each host.
 
-Timelines are drawn from it (faultline/runs/). Every job is recorded, also when nobody
-watches it, and while its Redis does not answer.
+The samples are used to draw timelines (faultline/runs/). Every job is recorded, even if no one is
+watching it or Redis is down.
 """
 
 from __future__ import annotations
@@ -26,34 +26,32 @@ from wc.jobs.folder import JobFolder
 log = logging.getLogger(__name__)
 
 NAME = "samples.jsonl"
-#: Seconds between two lines.
+#: The sampling interval.
 SECONDS = 1.0
-#: Size in bytes at which the file is halved, after about 17 hours.
+#: The file is downsampled by half when it reaches this size, which takes about 17 hours.
 MAX_FILE_BYTES = 64 << 20
-#: The statistics of a job that are recorded.
+#: The job statistics to record.
 STATS = ("takeovers", "speculations", "duplicates", "failures")
 
 Row = dict[str, Any]
 
 
 class Recorder(threading.Thread):
-    """Records a job on its host until ``end`` is called.
+    """A thread that samples a job's metrics until ``end`` is called.
 
-    ``figures`` returns the driver's part of a line, cumulative since the job began:
-    due, injected, committed, shed   inputs of a stream, else splits
-    bytes, in_flight, waited (s), trouble
+    ``figures`` supplies the driver's metrics: bytes, in_flight, waited (in seconds), trouble, and
+    the running totals due, injected, committed and shed. The totals count inputs for a stream and
+    splits for other jobs. The recorder adds:
 
-    The recorder adds:
-    at         seconds since the epoch
-    host
-    oldest     age of the oldest split in flight (s)
-    workers    {name: process id}
-    work       {worker: [bytes, seconds of counting]} since the job began
-    memory     {driver, workers} in bytes
-    redis      {id, memory}, or null
-    stats      see STATS
-    latency    of a stream's inputs committed since the last line (wc.backends.api.Latencies)
-    replica    {digest, applied {origin: dots}} of the host's own replica, when it last answered
+    - at, host: the Unix time and the host name.
+    - oldest: the age of the oldest in-flight split, in seconds.
+    - workers: {name: PID}.
+    - work: {worker: [bytes, seconds spent counting]} since the job started.
+    - memory: {driver, workers}, in bytes.
+    - redis: {id, memory}, or null if Redis is unreachable.
+    - stats: see STATS.
+    - latency: stream latencies since the previous sample (wc.backends.api.Latencies).
+    - replica: the last known {digest, applied: {origin: count}} for the local replica.
     """
 
     def __init__(
@@ -69,7 +67,7 @@ class Recorder(threading.Thread):
         self._replica: Row = {}
         self._ended = threading.Event()
         self._lock = threading.Lock()
-        #: The last line that was recorded.
+        #: The most recent sample.
         self.latest: Row = {}
 
     def run(self) -> None:
@@ -82,7 +80,7 @@ class Recorder(threading.Thread):
         self._ended.set()
 
     def record(self) -> None:
-        """Record a line."""
+        """Take a sample and append it to the file."""
         with self._lock:
             row = {"at": time.time(), "host": self._own.name, **self._figures()}
             workers = worker_files.live_workers(self._folder.path.parent)
@@ -104,7 +102,7 @@ class Recorder(threading.Thread):
                 json_lines.append(path, [row], durable=False)
                 if path.stat().st_size >= MAX_FILE_BYTES:
                     halve(path)
-            except OSError as error:  # counting goes on with a full disk
+            except OSError as error:  # a full disk must not stop the job
                 log.warning("%s: %s", self._folder.name, error)
 
     def _ask_redis(self) -> Row:
@@ -122,8 +120,11 @@ class Recorder(threading.Thread):
 
 
 def halve(path: Path) -> None:
-    """Keep every second line of a recording, and the last, with the latencies of those left out.
-    So it has the whole stream, whose earlier hours are coarser."""
+    """Halve the size of a recording by merging each pair of samples.
+
+    The later sample is kept and the latency histograms are combined. The file still covers the
+    whole stream, with older data at a lower resolution.
+    """
     recorded = json_lines.read(path)
     with atomic_file.replacing(path) as kept:
         while rows := list(islice(recorded, 2)):

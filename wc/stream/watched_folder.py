@@ -1,6 +1,6 @@
-"""Watching a folder by inotify, and a check of the folder before a stream watches it.
+"""Watch a directory with inotify, and check in advance that it can be watched.
 
-The check runs as the workers' user, on the host that will watch the folder.
+The check runs as the worker user on the host that will watch the directory.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from watchdog.observers.inotify import InotifyObserver
 from wc.core.files.printable import printable
 from wc.inputs.expand import InputError
 
-#: Not the events of files that are only read: workers cause many. watchdog asks the kernel for
-#: changed attributes if FileModifiedEvent is among these.
+#: Read events are excluded because workers generate many of them. watchdog subscribes to attribute
+#: changes when FileModifiedEvent is in the list.
 EVENTS: list[type[FileSystemEvent]] = [
     *(FileClosedEvent, FileCreatedEvent, FileMovedEvent),
     *(FileAttribEvent, FileModifiedEvent, EventsLostEvent),
 ]
-#: Kernel settings that limit a user's watches, by the error that tells of it.
+#: The kernel limit behind each inotify error.
 LIMITS = {
     errno.ENOSPC: "fs.inotify.max_user_watches",
     errno.EMFILE: "fs.inotify.max_user_instances",
@@ -40,7 +40,7 @@ LIMITS = {
 
 
 def watch(folder: str, handler: FileSystemEventHandler) -> InotifyObserver:
-    """Return an observer that tells ``handler`` of ``folder``. Raises InputError."""
+    """Start an observer that sends events from ``folder`` to ``handler``. Raises InputError."""
     observer = InotifyObserver(generate_full_events=True)
     try:
         observer.schedule(handler, folder, event_filter=EVENTS)
@@ -52,16 +52,17 @@ def watch(folder: str, handler: FileSystemEventHandler) -> InotifyObserver:
 
 
 def cannot_watch(folder: str, error: OSError) -> str:
-    """Return why a folder cannot be watched, and what to do."""
+    """Explain why a directory cannot be watched and how to fix it."""
     limit = LIMITS.get(error.errno or 0)
     remedy = f" Increase {limit} on this host with `sysctl -w`." if limit else ""
     return f"Cannot watch {printable(folder)}: {error.strerror}.{remedy}"
 
 
 def require_watchable(folder: str) -> None:
-    """Raise InputError unless this process may watch ``folder`` and open its files."""
+    """Raise InputError unless this process can access and watch ``folder``."""
     user = pwd.getpwuid(os.getuid()).pw_name
-    for path in [*reversed(Path(folder).parents), Path(folder)]:  # a closed parent hides the rest
+    # Check from the top down, because an inaccessible parent hides everything below it.
+    for path in [*reversed(Path(folder).parents), Path(folder)]:
         name = printable(str(path))
         if not os.path.exists(path):
             raise InputError(

@@ -1,13 +1,13 @@
-"""The most frequent words of each window of a stream.
+"""Compute the most frequent words in each time window of a stream.
 
-A split belongs to the window in which it was due, whenever it is counted. A window closes when all
-its splits are settled; its words are the sum of their deltas. Inputs that are not settled
-LATE_SECONDS after the window's end are late: they count in their own window too, and the window
-says how many they were. The sum leader (wc/driver/sum_leader.py) closes the windows and stores them
-on every replica, so that another driver can take over.
+A split belongs to the window in which it was due, no matter when it is counted. Once all of a
+window's splits are settled, the window is closed and their deltas are added up. Inputs that are
+still unsettled LATE_SECONDS after the window ends are reported as late, but still count toward that
+window. The sum leader (wc/driver/sum_leader.py) closes windows and stores them on every replica so
+that another driver can take over.
 
-Only the driver that watches a folder knows its arrivals while the stream runs. So that driver
-closes the windows until the stream ends, and the sum leader closes the last ones.
+When a stream watches a directory, only the watching driver knows which files have arrived. That
+driver closes windows while the stream is running, and the sum leader closes the final windows.
 """
 
 from __future__ import annotations
@@ -32,20 +32,23 @@ from wc.jobs.stream import Stream
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.bases.delta_search import search_deltas
 
-#: Number of words that a window keeps.
+#: How many top words to keep per window.
 WORDS = 20
-#: Seconds after the end of a window after which its missing inputs are late.
+#: Inputs are late if they are still unsettled this long after their window ends.
 LATE_SECONDS = 1.0
-#: Number of deltas that are fetched and added together, and of windows that are copied together.
+#: The batch size for summing deltas and for copying windows.
 BATCH = 500
-#: Number of open windows up to which each is looked up; for more, all numbers are read.
-FEW = 100
+#: Look up at most this many windows individually. Beyond that, list all stored window numbers.
+MAX_LOOKUPS = 100
 
 
 class Windows:
-    """The windows of a stream. ``manifests`` are those of its ``origins`` that this host has; the
-    others are read from the replicas once these have them. A turn looks at open windows alone, so
-    its cost does not grow with the stream."""
+    """Closes and stores a stream's windows.
+
+    ``manifests`` contains the manifests available on this host. The rest are loaded from the
+    replica as they appear. Each call examines only open windows, so the cost does not grow over
+    time.
+    """
 
     def __init__(
         self,
@@ -62,39 +65,42 @@ class Windows:
         self._watches, self._sheds = bool(stream.watch), stream.policy == "shed"
         self._origins, self._manifests, self._archive = set(origins), dict(manifests), archive
         self._length = _length(self._manifests, {})
-        # Windows before this one are closed, and so are these after it.
+        # The first open window, and any later windows that are already closed.
         self._first_open, self._closed = 0, set[int]()
-        self._is_checked = False  # True once all windows were looked up again at the end
+        self._is_checked = False  # True once the final recheck of all windows has started
         self._late: dict[int, int] = {}
-        self._totals: dict[str, int] = {}  # number of splits, of origins that have ended
+        self._totals: dict[str, int] = {}  # split counts for origins that have finished sending
 
     def close(self, status: JobStatus, away: Set[str]) -> bool:
-        """Close the windows whose time is over and whose splits are settled.
+        """Close every elapsed window whose splits are settled.
 
-        Returns True if none is left open, and every replica that is not ``away`` has all. Raises
+        Returns True once all windows are closed and stored on every replica not in ``away``. Raises
         Unavailable.
         """
         if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
             return False
         if not self._share(away):
             return False
-        if not self._is_checked:  # a Redis may have lost windows that were closed
+        if not self._is_checked:  # Redis may have lost closed windows
             self._is_checked, self._first_open, self._closed = True, 0, set()
             return False
         return True
 
     def close_until(self, status: JobStatus, until: float) -> None:
-        """Close windows of a folder that is still watched. ``until``: the time up to which the
-        manifest has all arrivals, in seconds since the epoch. Raises Unavailable."""
+        """Close elapsed windows while the directory is still being watched.
+
+        The manifest must include every file that arrived before the Unix time ``until``. Raises
+        Unavailable.
+        """
         now = until - self._begins
-        self._length = now + self._seconds  # the present window stays open
+        self._length = now + self._seconds  # keep the current window open
         self._close(status, now)
 
     def _has_all_manifests(self) -> bool:
-        """Load the manifests that only other hosts have had. Returns False while one is missing."""
+        """Load other hosts' manifests from the replica. Return False if any is still missing."""
         for origin in self._origins - self._manifests.keys():
             copy = self._store.manifest_copy(origin)
-            # Of a watched folder, revision 0 is the empty one with which it began.
+            # For a watched directory, revision 0 is just the initial empty manifest.
             if copy is None or (self._watches and not copy[0]):
                 return False
             manifest = manifest_file.unpack(copy[1])
@@ -122,20 +128,20 @@ class Windows:
         return self._first_open >= end
 
     def _closed_by_others(self, numbers: list[int]) -> set[int]:
-        """Return those of these windows that are stored: another driver may have closed them."""
-        if len(numbers) > FEW:
+        """Return which of these windows are already stored, for example by another driver."""
+        if len(numbers) > MAX_LOOKUPS:
             return self._store.window_numbers().intersection(numbers)
         found = zip(numbers, self._store.packed_windows(numbers), strict=True)
         return {number for number, window in found if window is not None}
 
     def _close_one(self, number: int, now: float) -> bool:
-        """Write a window if all its splits are settled. Returns False if some are not."""
+        """Close a window if all of its splits are settled, and return whether it was closed."""
         counted, missing, unsettled = defaultdict[str, dict[int, int]](dict), 0, {}
         for origin, inputs in self._splits(number):
             dots = self._store.settled(origin, list(inputs)) if inputs else []
             for (seq, size), (applied, retracted) in zip(inputs.items(), dots, strict=True):
                 if retracted:
-                    missing += size if self._sheds else 0  # else the file was replaced
+                    missing += size if self._sheds else 0  # replaced files are not missing
                 elif applied:
                     counted[origin][seq] = size
                 else:
@@ -151,8 +157,7 @@ class Windows:
         return True
 
     def _share(self, away: Set[str]) -> bool:
-        """Copy to each replica the windows that it missed. Returns True if all but ``away`` have
-        them."""
+        """Copy missing windows between replicas. Return True if all except ``away`` have them."""
         stored = self._replicas.ask_all(lambda r: r.job(self._job).window_numbers())
         for name, numbers in stored.items():
             store = self._replicas.by_name[name].job(self._job)
@@ -170,9 +175,9 @@ class Windows:
         return min(self._length, (number + 1) * self._seconds)
 
     def _splits(self, number: int) -> Iterator[tuple[str, dict[int, int]]]:
-        """Yield each origin with the splits due in a window, {seq: number of inputs}."""
+        """Yield (origin, {seq: number of inputs}) for the splits that were due in a window."""
         for origin, manifest in self._manifests.items():
-            # Files may arrive in a folder just before the schedule begins.
+            # Watched files may arrive just before the schedule starts.
             first = manifest.due_before(number * self._seconds) if number else 0
             last = manifest.due_before((number + 1) * self._seconds)
             until = manifest.inputs_until
@@ -180,7 +185,7 @@ class Windows:
             yield origin, {seq: until(seq) - until(seq - 1) for seq in seqs}
 
     def _write(self, number: int, counted: Mapping[str, Mapping[int, int]], missing: int) -> None:
-        """Write a window of these splits. ``missing``: its inputs that do not count."""
+        """Sum a window's splits and store it. ``missing`` is the number of uncounted inputs."""
         tally, available, total = kernel.new_tally(), self._replicas.available(), 0
         for origin, inputs in counted.items():
             seqs = iter(inputs)
@@ -188,7 +193,7 @@ class Windows:
                 deltas = search_deltas(available, self._job, origin, batch, self._archive)
                 tally.add(*deltas.values())
                 total += sum(inputs[seq] for seq in deltas)
-                # The counts of some may be inside a base alone, as on a new host.
+                # Compacted deltas may be unavailable, for example on a replacement host.
                 missing += sum(inputs[seq] for seq in batch if seq not in deltas)
         words = sorted(tally.first(WORDS).items(), key=lambda row: (-row[1], row[0]))
         window = {
@@ -203,8 +208,10 @@ class Windows:
 
 
 def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
-    """Return the seconds until the last split is due. ``totals``: the number of splits of origins
-    that ended."""
+    """Return the stream's length in seconds, based on when its last split is due.
+
+    ``totals`` holds the final split count for each origin that has finished sending.
+    """
     last = {m: min(m.total, totals.get(origin, m.total)) for origin, m in manifests.items()}
     return max((m.due[total - 1] + TICK for m, total in last.items() if total), default=0.0)
 
@@ -212,15 +219,17 @@ def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) 
 def open_windows(
     replicas: ReplicaSet, own: Replica, spec: JobSpec, folder: JobFolder, archive: Archive
 ) -> Windows | None:
-    """Return the windows of a job; None if it has none, or none is open since its files were
-    revised (wc/stream/ended.py)."""
+    """Create the window tracker for a job, or return None if it does not use windows.
+
+    Also returns None for a finished stream that has since been revised (wc/stream/ended.py).
+    """
     if spec.stream is None or not spec.stream.window:
         return None
     manifests = {origin: folder.planned_manifest(origin) for origin in spec.origins}
     manifests[own.name] = folder.manifest()
     if not isinstance(manifests[own.name], StreamManifest):
         return None
-    if spec.stream.watch:  # its files are known when it has ended
+    if spec.stream.watch:  # the file list is not known until the stream ends
         del manifests[spec.origins[0]]
     known = {o: m for o, m in manifests.items() if isinstance(m, StreamManifest)}
     return Windows(replicas, own, spec.name, spec.stream, spec.origins, known, archive)

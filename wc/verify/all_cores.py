@@ -1,8 +1,11 @@
-"""Run the serial count (wc/verify/serial_count.py) on all cores, each with a share of the files.
+"""Run the serial count (wc/verify/serial_count.py) in parallel on all cores.
 
-This process counts one share, and a helper each of the others. Helpers are new Pythons, as clients
-of stores do not survive a fork. A helper reads its share from standard input, and writes its counts
-to standard output. Standard error carries its progress, so it ends when nobody reads that any more.
+The files are divided between this process and several helper processes. Helpers are spawned rather
+than forked, because storage clients are not fork-safe. Each helper reads its file list from stdin,
+writes its counts to stdout and reports progress on stderr. If the parent dies, the broken pipe
+makes the helper exit.
+
+Remote files are downloaded with wc/inputs/storage.py, which the workers also use.
 """
 
 from __future__ import annotations
@@ -29,16 +32,16 @@ from wc.inputs import storage
 from wc.verify import serial_count, word_table
 from wc.verify.serial_count import Part, Progress
 
-#: Bytes that are worth a process. Larger files are cut into parts of this size.
+#: The minimum amount of input per process. Larger files are divided into parts of this size.
 PART_BYTES = 4 << 20
 
 
 def count(
     files: Sequence[tuple[Part, int]], tokenizer: str, errors: str, folder: Path, progress: Progress
 ) -> Counter[str]:
-    """Return the counts of whole files, given with their bytes. Temporary files go to ``folder``.
+    """Count the words in a list of (file, size) pairs, using ``folder`` for temporary files.
 
-    Raises OSError and ValueError.
+    Raises OSError or ValueError.
     """
     own, *others = _shares(files, tokenizer)
     done, lock = [0] * (1 + len(others)), Lock()
@@ -62,12 +65,12 @@ def count(
 
 
 def reason(error: Exception) -> str:
-    """Return an error's message with its notes, which name the file."""
+    """Format an exception together with its notes, which identify the file."""
     return " ".join(map(sentence, [error, *getattr(error, "__notes__", [])]))
 
 
 def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part]]:
-    """Deal the files out: each part goes to the share with the fewest bytes so far."""
+    """Divide the files among processes, giving each part to the least loaded process."""
     processes = min(len(os.sched_getaffinity(0)), sum(size for _, size in files) // PART_BYTES)
     if processes < 2:
         return [[file for file, _ in files]]
@@ -86,7 +89,7 @@ def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part
 def _helper(
     share: list[Part], tokenizer: str, errors: str, folder: Path
 ) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
-    """Start a helper, and yield it with the file of its counts. Kill it at the end."""
+    """Start a helper process, yield it along with its output file, and kill it on exit."""
     with TemporaryFile(dir=folder) as request, TemporaryFile(dir=folder) as table:
         request.write(json.dumps([share, tokenizer, errors, str(folder)]).encode())
         request.seek(0)
@@ -99,7 +102,7 @@ def _helper(
 
 
 def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
-    """Pass a helper's progress on until it ends. Raises ValueError if it fails."""
+    """Forward a helper's progress until it exits. Raises ValueError if it fails."""
     last = ""
     with helper:
         for line in helper.stderr or ():
@@ -116,7 +119,7 @@ def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
 def _count(
     share: list[Part], tokenizer: str, errors: str, folder: str, progress: Progress
 ) -> Counter[str]:
-    # Errors name a part, so its name must have no secret.
+    # Paths appear in error messages, so redact any secrets first.
     named = [part._replace(path=without_secret(part.path)) for part in share]
     paths = {name.path: part.path for name, part in zip(named, share, strict=True)}
 
@@ -136,7 +139,7 @@ def _count(
     return serial_count.count_parts(named, tokenizer, errors, progress, open_file)
 
 
-def _help() -> None:
+def _helper_main() -> None:
     rows, tokenizer, errors, folder = json.load(sys.stdin)
     progress = partial(print, file=sys.stderr, flush=True)
     try:
@@ -149,4 +152,4 @@ def _help() -> None:
 
 
 if __name__ == "__main__":
-    _help()
+    _helper_main()

@@ -1,8 +1,8 @@
-"""Verification: recount the inputs, and compare every word with a replica's counts.
+"""Recount a job's input and compare the result with a replica, word by word.
 
-The recount is a separate implementation (wc/verify/serial_count.py), without splits, deltas or
-Redis. The comparison covers both forms of a replica's result: the merge of its deltas, and its
-published sorted set. A job without deltas has the sorted set alone.
+The recount (wc/verify/serial_count.py) takes its file list from the job's manifests, but does not
+use the workers' counting code. The result is compared with both the replica's merged deltas and its
+published sorted set. For jobs without deltas, only the sorted set is checked.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from wc.verify.serial_count import Part, Progress
 
 
 class NotVerifiable(Exception):
-    """The inputs are not those that were counted; the message says why."""
+    """The job cannot be verified because its input has changed or cannot be read."""
 
 
 def recount(
@@ -42,10 +42,10 @@ def recount(
     progress: Callable[[int], None] | None = None,
     dropped: bytes = b"",
 ) -> dict[str, Any]:
-    """Count an origin's inputs; write {word: count} as JSON to ``out``. ``dropped``: bitmap of the
-    splits that a stream has dropped.
+    """Recount an origin's input and write {word: count} to ``out`` as JSON.
 
-    Raises NotVerifiable if an input changed since the job, or cannot be read.
+    ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
+    file has changed or cannot be read.
     """
     counts, answer = _recount([(manifest, dropped)], spec, out.parent, progress or (lambda _: None))
     out.write_bytes(msgspec.json.encode(counts))
@@ -55,8 +55,10 @@ def recount(
 def recount_table(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, out: Path, progress: Progress
 ) -> dict[str, Any]:
-    """Do what `recount` does for several origins, each a manifest and its dropped splits. Write
-    the sum as a table (wc/verify/word_table.py)."""
+    """Recount several origins and write the totals as a table (wc/verify/word_table.py).
+
+    Each item in ``origins`` is a manifest and a bitmap of its dropped splits.
+    """
     counts, answer = _recount(origins, spec, out.parent, progress)
     with out.open("wb") as table:
         table.writelines(word_table.lines(counts))
@@ -66,7 +68,7 @@ def recount_table(
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
 ) -> tuple[Counter[str], dict[str, Any]]:
-    # Count each file once, and multiply by the number of times that it was an input.
+    # Count each file once, then multiply by the number of times it was sent.
     inputs: Counter[Any] = Counter()
     files: list[Any] = []
     for manifest, dropped in origins:
@@ -106,16 +108,16 @@ def _require_unchanged(file: Any, spec: JobSpec) -> None:
     try:
         status = storage.status(file.path)
     except OSError as error:
-        # A store's error names the file itself.
+        # A StorageError already includes the URL.
         reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
-        raise NotVerifiable(f"{sentence(reason)} {_update(spec)}") from None
+        raise NotVerifiable(f"{sentence(reason)} {_update_hint(spec)}") from None
     if status != (file.size, file.mtime_ns):
         raise NotVerifiable(
-            f"{printable(file.path)} has changed since it was counted. {_update(spec)}"
+            f"{printable(file.path)} has changed since it was counted. {_update_hint(spec)}"
         )
 
 
-def _update(spec: JobSpec) -> str:
+def _update_hint(spec: JobSpec) -> str:
     if fixed_reason(spec):
         return "Start a new stream to count the current files."
     return f"Run `fab start-job --update --name {spec.name}` to update the counts."
@@ -124,19 +126,22 @@ def _update(spec: JobSpec) -> str:
 def compare(
     store: ResultStore, spec: JobSpec, expected: Mapping[str, int], limit: int
 ) -> dict[str, Any]:
-    """Compare every word of one replica's merged deltas and published set with ``expected``. If the
-    job publishes the most frequent words only, the set must have exactly these. The set's extent
-    is checked, too.
+    """Compare a replica's merged deltas, published set and extent with the expected counts.
 
-    Returns {"merged": number of words, None without deltas; "published": number of words;
-    "different": number of differences; "differences": the first ``limit``, each [form, word,
-    expected, found]}. In the form "extent" the word is the name of a field.
+    If the job publishes only its top words, the set must contain exactly those words. The result
+    has these keys:
+
+    - "merged": the number of words in the deltas, or None if the job has no deltas.
+    - "published": the number of published words.
+    - "different": the number of differences.
+    - "differences": the first ``limit`` differences, as [source, word, expected, found]. If the
+      source is "extent", a field name takes the place of the word.
     """
     merged = dict(_merged(store, spec).items()) if spec.has_deltas else None
     published = dict(store.published())
     top = _most_frequent(expected, spec.publish) if spec.publish else expected
     expected_extent = Extent(len(top), len(expected), spec.publish)
-    extent = store.extent() or expected_extent  # an earlier version stores none
+    extent = store.extent() or expected_extent  # older versions do not store an extent
     differences = []
     for form, right, actual in (
         ("extent", expected_extent._asdict(), extent._asdict()),
@@ -156,8 +161,10 @@ def compare(
 
 
 def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> dict[str, Any]:
-    """Do what `compare` does, with a table (wc/verify/word_table.py). Only a replica that differs
-    needs all words in memory."""
+    """Like `compare`, but stream the expected counts from a table (wc/verify/word_table.py).
+
+    The whole table is loaded into memory only if there are differences.
+    """
     with path.open("rb") as table:
         if answer := _without_differences(store, spec, word_table.columns(table)):
             return answer
@@ -168,10 +175,10 @@ def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> 
 def _without_differences(
     store: ResultStore, spec: JobSpec, table: Iterable[word_table.Columns]
 ) -> dict[str, Any] | None:
-    """Return the answer of `compare` if the replica is right, else None."""
+    """Return the same result as `compare` if the replica is correct, or None if it differs."""
     merged = _merged(store, spec) if spec.has_deltas else None
     published = dict(store.published())
-    # If a full set has the right counts, no word with a lower count than its last belongs in it.
+    # If the set is full and its counts are correct, words below its minimum can be ignored.
     least = min(published.values()) if 0 < spec.publish == len(published) else 0
     frequent: dict[str, int] = {}
     distinct = 0
@@ -196,13 +203,12 @@ def _merged(store: ResultStore, spec: JobSpec) -> Tally:
 
 
 def _most_frequent(counts: Mapping[str, int], limit: int) -> dict[str, int]:
-    """Return the ``limit`` most frequent words. Of equal counts the greater word comes first, as in
-    ZREVRANGE."""
+    """Return the ``limit`` most frequent words, breaking ties in the same way as ZREVRANGE."""
     # Python compares strings by code point, which is the order of their UTF-8 bytes.
     top = heapq.nlargest(limit, zip(counts.values(), counts, strict=True))
     return {word: count for count, word in top}
 
 
 def read_expected(path: Path) -> Counter[str]:
-    """Read the sum of all recounts, as the controller has written it."""
+    """Read the expected counts, which the controller merged from all hosts' recounts."""
     return Counter(json.loads(path.read_bytes()))

@@ -1,9 +1,9 @@
-r"""A plain, serial word count, which shares no code with the counting that it checks.
+"""A simple serial word count, used by `verify` as the reference implementation.
 
-`verify` recounts all inputs with it and compares every word. So it is written to be obviously
-correct, and imports nothing of `wc` but its other half, wc/verify/tweets.py, and Unicode's list of
-characters. Where possible it uses another method: `str.split` and one `Counter` for all files, then
-the tokenizer's rules for each distinct word.
+It is written to be obviously correct and independent of the workers. The only project code that it
+shares with them is the Unicode character table in wc/text/unicode_14.py. Where possible, it also
+uses a different algorithm. It counts all files with `str.split` and a single `Counter`, and then
+applies the tokenizer's rules to each distinct word.
 """
 
 import bz2
@@ -29,22 +29,21 @@ else:
     from backports import zstd
 
 Progress = Callable[[int], None]
-"""Called at intervals with the number of bytes read from disk, of all files so far."""
+"""Called periodically with the total number of bytes read from disk so far."""
 
-CHUNK = 1 << 16  # bytes or characters that are read at a time
+CHUNK = 1 << 16  # read size, in bytes or characters
 DECOMPRESSORS: dict[str, Callable[[], Any]] = {
-    "gzip": partial(zlib.decompressobj, 31),  # 31: with gzip's header and checksum
+    "gzip": partial(zlib.decompressobj, 31),  # 31 selects the gzip container format
     "bzip2": bz2.BZ2Decompressor,
     "xz": lzma.LZMADecompressor,
     "zstd": zstd.ZstdDecompressor,
 }
 DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
-REPORT_CHARACTERS = 1_000_000  # approximate interval between two calls of progress
+REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
 
 
 class Part(NamedTuple):
-    """A file, or its bytes from `start` to `end`. `marked`: the part begins with a byte order mark,
-    which is not counted."""
+    """A file or a byte range within it. If `marked` is set, a byte order mark is skipped."""
 
     path: str
     marked: bool = False
@@ -59,9 +58,9 @@ def count_files(
     progress: Progress | None = None,
     marked: Container[str] = (),
 ) -> Counter[str]:
-    """Return the counts of all files together. Raises as `count_file` does, for the first bad file.
+    """Return the combined word counts for several files. Raises the same errors as `count_file`.
 
-    `marked`: paths of files that begin with a byte order mark, which is not counted.
+    `marked` lists the files that start with a byte order mark, which is skipped.
     """
     parts = (Part(path, path in marked) for path in paths)
     return count_parts(parts, tokenizer, errors, progress)
@@ -75,10 +74,10 @@ def count_file(
     *,
     marked: bool = False,
 ) -> Counter[str]:
-    """Return the counts of one file, which may be compressed (detected by its first bytes).
+    """Count the words in one file. Compression is detected automatically.
 
-    errors: "strict" or "replace". Raises OSError if the file cannot be read, ValueError (such as
-    UnicodeDecodeError) for invalid content or an unknown tokenizer.
+    `errors` is "strict" or "replace". Raises OSError if the file cannot be read, or ValueError
+    (including UnicodeDecodeError) for invalid content or an unknown tokenizer.
     """
     return count_parts([Part(path, marked)], tokenizer, errors, progress)
 
@@ -90,12 +89,12 @@ def count_parts(
     progress: Progress | None = None,
     open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
 ) -> Counter[str]:
-    """Return the counts of all parts together. Raises as `count_file` does."""
+    """Return the combined word counts for several parts. Raises the same errors as `count_file`."""
     if tokenizer not in _COUNTERS:
         raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
     add, apply_rules = _COUNTERS[tokenizer]
     counts: Counter[str] = Counter()
-    done = 0  # bytes of the parts before the current one
+    done = 0  # bytes in the completed parts
     unreported = 0  # characters
 
     def read(characters: int) -> None:
@@ -123,9 +122,9 @@ def count_parts(
 
 
 def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
-    """Cut a file into parts of `size` bytes or more. A compressed file and a table stay whole.
+    """Divide a file into parts of roughly `size` bytes. Compressed and CSV files stay whole.
 
-    Each cut follows a byte of ASCII white space, so it is within no word and no character.
+    Each part is extended to the next ASCII whitespace, so words and characters are never split.
     """
     with open(whole.path, "rb") as disk:
         if _compression(disk) or tokenizer.startswith("tweets"):
@@ -144,7 +143,7 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
 
 
 def _content(disk: BufferedReader, part: Part) -> BufferedReader:
-    """Return a part's content as a stream, decompressed."""
+    """Return a reader for a part's decompressed content."""
     if part.start or part.end is not None:
         disk.seek(part.start)
         return disk if part.end is None else BufferedReader(_Chunks(_until(disk, part.end)))
@@ -169,7 +168,7 @@ def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
 
 
 def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
-    """Yield the content of a compressed file: streams, one behind the other, and padding."""
+    """Decompress each stream in a file in turn, skipping any padding."""
     while data := disk.read(CHUNK):
         while data := data.lstrip(b"\0\t\n\r\x1a "):
             stream = DECOMPRESSORS[kind]()
@@ -184,7 +183,7 @@ def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
 
 
 class _Chunks(RawIOBase):
-    """Chunks of bytes as a file."""
+    """A file-like wrapper around an iterator of byte chunks."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
         self._chunks, self._chunk = chunks, BytesIO()
@@ -201,8 +200,8 @@ class _Chunks(RawIOBase):
 
 
 def _add_spaced(counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None]) -> None:
-    """Add the runs of characters between white space."""
-    rest = ""  # a word that may go on in the next block
+    """Add the whitespace-separated words in `text` to `counts`."""
+    rest = ""  # a word that may continue in the next block
     while block := text.read(max(CHUNK, len(rest))):
         words = (rest + block).split()
         rest = "" if block[-1].isspace() else words.pop()
@@ -227,7 +226,7 @@ def _unchanged(counts: Counter[str]) -> Counter[str]:
 
 
 def _letters(spaced: Counter[str]) -> Counter[str]:
-    # No letter is white space, so every run of letters lies within one spaced word.
+    # A run of letters never contains whitespace, so it always lies within one of these words.
     counts: Counter[str] = Counter()
     for word, number in spaced.items():
         for letters, run in groupby(word, str.isalpha):
@@ -237,7 +236,7 @@ def _letters(spaced: Counter[str]) -> Counter[str]:
 
 
 def _whitespace_2(counts: Counter[str], rules: int = 2) -> Counter[str]:
-    # These rules change only words with a byte order mark or with accents behind their letters.
+    # These rules only affect words that contain a byte order mark or are not in NFC form.
     wide = filterfalse(str.isascii, counts)
     changed: Counter[str] = Counter()
     for spaced in [word for word in wide if "\ufeff" in word or not is_normalized("NFC", word)]:
@@ -256,7 +255,7 @@ def _letters_2(words: Counter[str], rules: int = 2) -> Counter[str]:
                 counts[letters] += number
             continue
         word = spaced if rules == 2 else " ".join(_known_and_later(spaced)[::2])
-        # A character's kind: Letter, Mark, joiner (J), another.
+        # Classify each character as a letter (L), a mark (M), a joiner (J) or something else.
         kinds = "".join("J" if c in "\u200c\u200d" else category(c)[0] for c in word)
         for run in re.finditer("L[LMJ]*(?<!J)", kinds):
             counts[_lower(word[slice(*run.span())], rules)] += number
@@ -271,12 +270,12 @@ def _lower(word: str, rules: int) -> str:
 
 
 def _known_and_later(word: str) -> list[str]:
-    """Cut a word into parts: in turn a run of characters of Unicode 14.0, and one that it lacks."""
+    """Split a word at characters that are not in Unicode 14.0, keeping them at odd indices."""
     return [word] if word.isascii() else later_character().split(word)
 
 
 def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
-    """Add up words that differ in how accents are written only: as letters or behind them."""
+    """Normalize words to NFC, merging the counts of words that become identical."""
     sums: Counter[str] = Counter()
     for word, number in counts.items():
         parts = [word] if rules == 2 else _known_and_later(word)
@@ -285,12 +284,12 @@ def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
     return sums
 
 
-#: Each tokenizer's two steps: add a file's words to a sum; apply rules to the sum of all files.
+#: Each tokenizer has two functions: one counts a file, and the other post-processes the totals.
 _COUNTERS: dict[str, tuple[Callable[..., None], Callable[[Counter[str]], Counter[str]]]] = {
     "whitespace": (_add_spaced, _unchanged),
     "letters": (_add_spaced, _letters),
     "tweets-csv": (partial(_add_tweets, rules=1), _unchanged),
-    # Of jobs with the rules number 2 and 3 (wc/text/tokenizers.py).
+    # Versions 2 and 3 of the tokenizer rules (wc/text/tokenizers.py).
     "whitespace-2": (_add_spaced, _whitespace_2),
     "letters-2": (_add_spaced, _letters_2),
     "tweets-csv-2": (_add_tweets, composed),

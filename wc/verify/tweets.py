@@ -1,6 +1,7 @@
-"""The independent recount of tweets: the `text` column of a CSV file, character by character.
+"""Recount the `text` column of a CSV file of tweets, for `verify`.
 
-It shares no code with wc/text/, which it checks. Python's csv module reads the header.
+This shares no code with the workers' parser in wc/text/. It reads the header with Python's csv
+module and parses the records one character at a time.
 """
 
 import csv
@@ -14,9 +15,12 @@ _NA = """#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA
 |nan|null""".replace("\n", "").split("|")
 
 
-class _Form(NamedTuple):
-    """The form in which a file was saved. ``start``: characters before the header's line.
-    ``padded``: a blank follows each separator."""
+class _Dialect(NamedTuple):
+    """A file's CSV dialect and the position of its `text` column.
+
+    ``start`` is the character offset of the header. ``padded`` is True if every separator is
+    followed by a space.
+    """
 
     separator: str
     line_end: str
@@ -26,19 +30,22 @@ class _Form(NamedTuple):
 
 
 def count(lines: Iterable[str], rules: int = 2) -> Counter[str]:
-    """Return the counts of a whole file. ``rules``: 1 for commas and LF. Raises ValueError."""
+    """Count the words in a CSV file. Raises ValueError if it is malformed.
+
+    Version 1 of the ``rules`` assumes commas and LF line endings instead of detecting the dialect.
+    """
     counts: Counter[str] = Counter()
     lines = iter(lines)
     begin = "".join(islice(lines, 100)).removeprefix("\ufeff")
-    form = _form(begin) if rules > 1 else _plain_form(begin)
-    records = _records(chain(begin[form.start :], chain.from_iterable(lines)), form)
+    dialect = _detect_dialect(begin) if rules > 1 else _default_dialect(begin)
+    records = _records(chain(begin[dialect.start :], chain.from_iterable(lines)), dialect)
     header = next(records)
     for number, record in enumerate(records, start=2):
         if len(record) > len(header):
             raise ValueError(
                 f"Record {number} has {len(record)} fields, but the header has only {len(header)}."
             )
-        text = record[form.column] if form.column < len(record) else ""
+        text = record[dialect.column] if dialect.column < len(record) else ""
         text = "nan" if text == "" or text in _NA else text
         counts.update(text.split(" "))
     return counts
@@ -47,17 +54,17 @@ def count(lines: Iterable[str], rules: int = 2) -> Counter[str]:
 def count_records(
     path: str, parts: Mapping[tuple[int, int], int], errors: str = "strict", rules: int = 2
 ) -> Counter[str]:
-    """Return the counts of parts of a file of tweets.
+    """Count the words in selected byte ranges of a CSV file.
 
-    `parts`: (offset, length) in bytes -> number of times that the part counts.
-    Raises OSError, and ValueError for a part that does not consist of whole records.
+    `parts` maps each (offset, length) to the number of times it should be counted. Raises OSError,
+    or ValueError if a range contains a partial record.
     """
     with open(path, "rb") as file:
         data = file.read()
-    # Latin-1 yields a character per byte: the characters that end a record are ASCII.
+    # Latin-1 makes character offsets equal byte offsets, and preserves the ASCII delimiters.
     text = data.decode("latin-1")
-    form = _form(text) if rules > 1 else _plain_form(text)
-    read = form.start
+    dialect = _detect_dialect(text) if rules > 1 else _default_dialect(text)
+    read = dialect.start
 
     def characters() -> Iterator[str]:
         nonlocal read
@@ -65,7 +72,7 @@ def count_records(
             read += 1
             yield character
 
-    ends = [read for _ in _records(characters(), form)]
+    ends = [read for _ in _records(characters(), dialect)]
     header, boundaries = data[: ends[0]], {*ends, len(data)}
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
@@ -78,15 +85,15 @@ def count_records(
     return counts
 
 
-def _plain_form(begin: str) -> _Form:
-    header = next(_records(begin, _Form(",", "\n", False, 0, 0)), [])
+def _default_dialect(begin: str) -> _Dialect:
+    header = next(_records(begin, _Dialect(",", "\n", False, 0, 0)), [])
     if "text" not in header:
         raise ValueError(f"The header has no 'text' column: {header!r:.200}")
-    return _Form(",", "\n", False, 0, header.index("text"))
+    return _Dialect(",", "\n", False, 0, header.index("text"))
 
 
-def _form(begin: str) -> _Form:
-    """Return the form of a file that begins so. Raises ValueError if it has no column `text`."""
+def _detect_dialect(begin: str) -> _Dialect:
+    """Detect the dialect from the start of a file. Raises ValueError without a `text` column."""
     lines = re.findall(r"[^\r\n]*(?:\r*\n|\r+)|[^\r\n]+$", begin[:1_000_000])
     separators = ",;\t|"
     before = list(takewhile(lambda line: not line.strip(" \t\r\n"), lines))
@@ -95,7 +102,7 @@ def _form(begin: str) -> _Form:
         before = [lines[0], *takewhile(lambda line: not line.strip(" \t\r\n"), lines[1:])]
     start = len("".join(before))
     lines = lines[len(before) :]
-    similar: list[_Form] = []
+    similar: list[_Dialect] = []
     for separator in separators:
         rows = csv.reader(lines, delimiter=separator)
         try:
@@ -110,25 +117,25 @@ def _form(begin: str) -> _Form:
         line_end = "\r\n" if last.endswith("\r\n") else "\r" if last.endswith("\r") else "\n"
         exact = [n for n, name in enumerate(names) if name == "text"]
         if exact:
-            return _Form(separator, line_end, padded, start, exact[0])
+            return _Dialect(separator, line_end, padded, start, exact[0])
         alike = [n for n, name in enumerate(names) if name.strip().lower() == "text"]
-        similar = similar or [_Form(separator, line_end, padded, start, n) for n in alike]
+        similar = similar or [_Dialect(separator, line_end, padded, start, n) for n in alike]
     if len(similar) != 1:
         raise ValueError(f"The header has no 'text' column: {''.join(lines[:1])!r:.200}")
     return similar[0]
 
 
 def _records(  # noqa: PLR0912  # a state machine is a list of cases
-    characters: Iterable[str], form: _Form
+    characters: Iterable[str], dialect: _Dialect
 ) -> Iterator[list[str]]:
-    """Yield the records of a CSV file, by the rules of pandas' C parser for one line end."""
+    """Yield CSV records, following the rules of the pandas C parser with a fixed line ending."""
     record: list[str] = []
     field = ""
-    newline = form.line_end[-1:]
-    returns = ""  # \r that may belong to a line end
-    state = "blank line"  # until another character comes; `field` keeps its blanks and tabs
+    newline = dialect.line_end[-1:]
+    returns = ""  # carriage returns that may be part of a line ending
+    state = "blank line"  # only spaces and tabs so far, which are kept in `field`
     for character in characters:
-        if character == "\r" and form.line_end == "\r\n" and state != "quoted":
+        if character == "\r" and dialect.line_end == "\r\n" and state != "quoted":
             returns += character
             continue
         if returns and character != "\n":
@@ -145,7 +152,7 @@ def _records(  # noqa: PLR0912  # a state machine is a list of cases
             state = "quoted"
         elif new_field and character == '"':
             state = "quoted"
-        elif character == form.separator:
+        elif character == dialect.separator:
             record.append(field)
             field = ""
             state = "new field"
@@ -155,7 +162,7 @@ def _records(  # noqa: PLR0912  # a state machine is a list of cases
             record = []
             field = ""
             state = "blank line"
-        elif form.padded and state == "new field" and character == " ":
+        elif dialect.padded and state == "new field" and character == " ":
             continue
         else:
             field += character

@@ -1,6 +1,7 @@
-"""Word counts as lines of JSON, each [[word, ...], [count, ...]]. No word occurs twice.
+"""A streaming file format for word counts.
 
-A reader needs no dict of all words, which would take most of its time and memory.
+Each line is JSON of the form [[word, ...], [count, ...]], and each word appears only once. Readers
+can work line by line instead of building a large dictionary, which would dominate time and memory.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ from itertools import islice
 
 import msgspec
 
-#: Words in a line: few enough for the processor's cache.
+#: Words per line, chosen so that a line fits in the CPU cache.
 LINE_WORDS = 2000
 
-#: The words of a line, and their counts.
+#: The words on one line and their counts.
 Columns = tuple[list[str], list[int]]
 
 
@@ -30,7 +31,7 @@ def columns(table: Iterable[bytes]) -> Iterator[Columns]:
 
 
 def add(counts: Counter[str], table: Iterable[bytes]) -> Counter[str]:
-    """Add a table's lines to ``counts``, and return these."""
+    """Add a table to ``counts`` in place, and return ``counts``."""
     for words, numbers in columns(table):
         for word, number in zip(words, numbers, strict=True):
             counts[word] = counts.get(word, 0) + number

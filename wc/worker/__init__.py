@@ -1,1 +1,1 @@
-"""The worker, which claims a split, counts it and commits the counts. Runs on hosts."""
+"""The worker, which runs on each host to claim splits, count them and commit the results."""

@@ -1,4 +1,4 @@
-"""`python -m wc.worker`: one worker process of a host."""
+"""Entry point for `python -m wc.worker`, which runs one worker process."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def main(argv: list[str] | None = None) -> int:
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
     signal.signal(signal.SIGUSR1, worker.crash.reload)
-    worker.crash.reload()  # the agent sends no signal until there is a handler for it
+    worker.crash.reload()  # the agent does not send SIGUSR1 until the handler is installed
     log.info("%s: ready, %s kernel", worker.name, kernel.KERNEL)
     worker.run(options.job)
     worker.crash.at("before-exit")

@@ -1,9 +1,9 @@
-"""Commit variants: the ways in which a split's counts get into the result (docs/labs.md).
+"""Alternative ways to commit a split's counts (docs/labs.md).
 
-The default commits a delta, which makes the commit idempotent and replicas mergeable. The other
-variants exist for comparison, with one replica: they add to the published sorted set itself, and
-settle the split with an empty delta. Two of them take several steps: if a worker dies between
-these, its counts are already added, and the worker that takes the split over adds them again.
+The default variant commits a delta, which makes commits idempotent and replicas mergeable. The
+other variants exist for comparison on a single replica. They update the published sorted set
+directly and settle the split with an empty delta. Two of them are not atomic, so if a worker dies
+partway through, the worker that takes over the split adds the same counts again.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from wc.text import tokenizers
 from wc.worker.count_split import SplitAbandoned
 from wc.worker.crash_points import CrashPoints
 
-#: The delta of a split whose counts were added to the sorted set.
+#: A placeholder delta for splits whose counts went directly into the sorted set.
 EMPTY = kernel.new_tally().pack()
 
 
 class Deltas:
-    """Commits the delta; the driver makes the sorted set from all deltas."""
+    """Commits each split as a delta. The driver later builds the sorted set from the deltas."""
 
     def __init__(self, crash: CrashPoints) -> None:
         self.crash = crash
@@ -34,13 +34,13 @@ class Deltas:
         spec: JobSpec,
         pieces: Iterable[bytes],
     ) -> bytes:
-        """Return a split's delta to commit. Raises what Kernel.count does, and SplitAbandoned."""
+        """Count a split and return its delta. May raise kernel errors or SplitAbandoned."""
         return kernel.count(pieces, spec.rule, spec.errors)
 
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
     ) -> list[bool]:
-        """Commit splits of one origin; arguments and result are those of ResultStore.commit."""
+        """Commit splits from one origin. See ResultStore.commit for the arguments and result."""
         return store.commit(origin, commits, settle=settle)
 
 
@@ -75,7 +75,7 @@ class Pipeline(Deltas):
 
 
 class PerWord(Deltas):
-    """Adds each word in a round trip of its own while the split is read, then settles the split."""
+    """Sends one increment per word while reading the split, then settles the split."""
 
     def count(self, store: ResultStore, spec: JobSpec, pieces: Iterable[bytes]) -> bytes:
         try:
@@ -90,7 +90,7 @@ class PerWord(Deltas):
 
 
 def variants(crash: CrashPoints) -> dict[str, Deltas]:
-    """Return the variants by their names in a job's specification."""
+    """Return the commit variants, keyed by the names used in job specifications."""
     return {
         "delta": Deltas(crash),
         "fcall": OneCall(crash),

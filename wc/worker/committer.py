@@ -1,8 +1,8 @@
-"""The commit of counted splits: to all replicas in parallel.
+"""Commit counted splits to all replicas in parallel.
 
-It succeeds when ``write_quorum`` replicas have acknowledged it. Repair brings the others up to
-date. A worker that waits for a quorum notes the reason in its log, and in the job's folder for its
-host's driver.
+A commit succeeds once ``write_quorum`` replicas have acknowledged it, and repair updates the rest.
+While a worker is waiting for a quorum, it logs the reason and reports it to the driver through the
+job directory.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ from wc.worker.wait_note import WaitNote
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two attempts to reach a quorum; seconds of waiting until a message is due.
+#: The retry interval, and how long to wait for a quorum before logging a warning.
 RETRY_SECONDS, WRITE_TIMEOUT = 0.1, 5.0
 
 
 class ShutdownRequested(Exception):
-    """The process was asked to stop while it waited for a write quorum."""
+    """The process was asked to stop while waiting for a write quorum."""
 
 
 class Committer:
-    """Commits the splits that one worker has counted, until ``stopping`` returns True.
+    """Commits one worker's splits, retrying until it succeeds or ``stopping`` returns True.
 
-    ``jobs`` is the folder with the host's job folders, ``worker`` a name such as worker-0.
+    ``jobs`` is the host's jobs directory, and ``worker`` is a name such as worker-0.
     """
 
     def __init__(
@@ -57,12 +57,12 @@ class Committer:
         write_quorum: int,
         variant: Deltas,
     ) -> list[bool]:
-        """Commit splits from one queue, and return once ``write_quorum`` replicas have them.
+        """Commit splits from one queue, waiting indefinitely for ``write_quorum`` replicas.
 
-        Returns a bool for each split: True if it was new at the queue's own replica, or at another
-        if that did not answer. The wait has no limit. After a time-out the write may or may not
-        have happened, so it is sent again: a commit is idempotent per dot, except with the variants
-        that are not atomic. Raises ShutdownRequested.
+        Returns whether each split was new to the queue's replica, or to another replica if that one
+        did not respond. A write that times out may or may not have succeeded, so it is resent. This
+        is safe because commits are idempotent, except in the non-atomic variants. Raises
+        ShutdownRequested if the worker is stopped while waiting.
         """
         origin, home = claims[0].origin, claims[0].home
         quorum = min(write_quorum, len(self._replicas.all))
@@ -84,8 +84,8 @@ class Committer:
             if self._crash.armed("between-commits"):
                 acknowledged |= self._replicas.ask_all(write, pending[:1])
                 self._crash.at("between-commits")
-            # At the queue's own replica the commit also ends the lease. So that replica comes last
-            # if the quorum is larger than one.
+            # Committing to the queue's replica also releases the lease, so write to it last if the
+            # quorum is larger than one.
             first = [r for r in pending if quorum == 1 or r.name != home]
             acknowledged |= self._replicas.ask_all(write, first)
             if len(acknowledged) >= quorum - 1:

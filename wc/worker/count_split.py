@@ -1,8 +1,7 @@
-"""Counting a claimed split: the result is its delta, or a failure with its reason.
+"""Count a claimed split, producing either a delta or a description of the failure.
 
-A delta is a pure function of the split's bytes. So a failure caused by the bytes is final: every
-worker would fail the same way. After any other failure the split is retried when its lease has
-expired, by the worker that takes it over.
+A delta depends only on the split's bytes, so bad input is a permanent failure that every worker
+would run into. After any other failure, a worker retries the split when its lease expires.
 """
 
 from __future__ import annotations
@@ -34,14 +33,14 @@ LARGEST_DELTA = LARGEST_VALUE
 
 
 class TaskFailed(Exception):
-    """A map or reduce task failed in all its attempts on this host."""
+    """Every attempt to run a map or reduce task on this host has failed."""
 
 
 class TooManyWords(ValueError):
-    """The delta of a split is larger than a value in Redis may be."""
+    """A split's delta exceeds the maximum size of a Redis value."""
 
 
-#: Errors that every further attempt would raise again: bad, changed or missing input.
+#: Errors that retrying cannot fix, such as bad, changed or missing input.
 FINAL = (
     kernel.BadEncoding,
     kernel.BadRecord,
@@ -58,9 +57,10 @@ FINAL = (
 
 @dataclass(frozen=True)
 class Failure:
-    """The reason why a split could not be counted.
+    """Describes why a split could not be counted.
 
-    ``final``: a retry cannot help. ``host_specific``: another host may be able to count the split.
+    ``final`` means that retrying will not help. ``host_specific`` means that the split might
+    succeed on another host.
     """
 
     error: dict[str, Any]
@@ -69,18 +69,18 @@ class Failure:
 
 
 class SplitAbandoned(Exception):
-    """This worker stops counting the split: another has leased or settled it, or will retry."""
+    """The worker stopped counting a split because it lost the lease or cannot reach Redis."""
 
 
 class Pieces(Protocol):
-    """A split as a stream of bytes; ``path`` is the file that is read."""
+    """A split as a stream of byte chunks. ``path`` is the file currently being read."""
 
     path: str
 
     def __iter__(self) -> Iterator[bytes]: ...
 
     def place(self, offset: int, /) -> tuple[str, int]:
-        """Return the file and the offset in it of a byte of the stream."""
+        """Convert a stream offset to a file path and an offset within that file."""
 
     def close(self) -> None: ...
 
@@ -88,9 +88,9 @@ class Pieces(Protocol):
 def count_split(
     spec: JobSpec, claim: Claim, worker: str, pieces: Pieces, count: Callable[[], bytes]
 ) -> bytes | Failure:
-    """Return the split's delta, or the reason why ``count`` could not make one.
+    """Call ``count`` and return the split's delta, or a Failure if it raises an exception.
 
-    ``count`` reads the pieces. If it raises SplitAbandoned, so does this function.
+    ``count`` is expected to read from ``pieces``. SplitAbandoned is propagated to the caller.
     """
     split = claim.split
     try:
@@ -105,7 +105,7 @@ def count_split(
     except SplitAbandoned:
         pieces.close()
         raise
-    except Exception as error:  # any error is recorded, and the worker goes on
+    except Exception as error:  # record any error and keep the worker running
         final = isinstance(error, FINAL)
         if not final:
             log.exception("%s: %s", spec.name, split.describe())
@@ -122,26 +122,26 @@ def count_split(
                 "at": time.time(),
             },
             final,
-            # For example, the file's mount may be missing on this host alone.
+            # For example, a mount may be missing only on this host.
             spec.shared and isinstance(error, OSError | TaskFailed),
         )
 
 
 def reader(spec: JobSpec, split: Split) -> Pieces:
-    """Return a reader of the bytes of a split's files."""
+    """Create the appropriate reader for a split."""
     if isinstance(split, SharedSplit):
         return SharedSplitReader(split)
     return SplitReader(split, tokenizers.tokenizer(spec.tokenizer).splittable)
 
 
 def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
-    """Return the file that an error is about, and the error's text."""
+    """Return the path of the file that caused an error, and a message for the user."""
     if isinstance(error, kernel.BadEncoding):
         path, offset = pieces.place(error.offset)
         return path, f"{printable(path)} {explain(path, offset)}"
     if isinstance(error, kernel.WordTooLong) and isinstance(pieces, SplitReader):
-        # The word was just read. Replacing bad bytes makes a word up to three times as long, so in
-        # the file it has at least a quarter of LONGEST_WORD bytes.
+        # Find an offset inside the word that was just read. Replacing invalid bytes can triple a
+        # word's length, so it takes up at least LONGEST_WORD / 4 bytes in the file.
         path, offset = pieces.place(pieces.read - LONGEST_WORD // 4)
         return path, (
             f"{printable(path)} contains a word longer than {LONGEST_WORD >> 20} MiB at byte "

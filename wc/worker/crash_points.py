@@ -1,9 +1,11 @@
-"""Crash points: named places in the worker's code at which it can be told to die.
+"""Crash points, which are named places in the worker's code where it can be made to crash.
 
-A worker killed at random dies mostly while it counts. Protocols fail in rarer moments, so each of
-these has a name, and one command kills a worker there. The worker reads the order from a file, at
-its start and at SIGUSR1. A crash point that is not armed costs one comparison. The worker dies by
-SIGKILL: no handler and no `finally` runs, as in a power cut.
+A random kill almost always hits a worker while it is counting, but protocol bugs hide in much
+narrower windows. Crash points let you target those windows directly.
+
+The worker reads its crash settings from a file at startup and on SIGUSR1. An unarmed crash point
+costs one comparison. The worker kills itself with SIGKILL, so no signal handlers or `finally`
+blocks run, just as in a power cut.
 """
 
 from __future__ import annotations
@@ -30,12 +32,15 @@ NAMES = (
     "before-ack-handled",
     "before-exit",
 )
-#: Crash points that only the commit variants in several steps have (wc/worker/commit_variants.py).
+#: Crash points that exist only in the non-atomic commit variants (wc/worker/commit_variants.py).
 INCREMENTS = ("between-increments", "after-increments")
 
 
 class CrashPoints:
-    """One worker's crash points, armed by ``file``: {"at", "probability", "once", "seed"}."""
+    """One worker's crash points, configured by a JSON file.
+
+    The file has the keys "at", "probability", "once" and "seed".
+    """
 
     def __init__(self, file: Path) -> None:
         self._file = file
@@ -47,16 +52,19 @@ class CrashPoints:
         self.reload()
 
     def reload(self, *_: object) -> None:
-        """Read the order again. A bad order is logged and arms nothing. Also a signal handler."""
+        """Reload the crash settings. This also serves as the SIGUSR1 handler.
+
+        If the settings are invalid, the error is logged and no crash point is armed.
+        """
         self._at = None
         try:
-            order = json.loads(self._file.read_text())
-            at = order["at"]
+            settings = json.loads(self._file.read_text())
+            at = settings["at"]
             if at not in NAMES:
                 raise ValueError(f"Unknown crash point {at!r}. Choose from {', '.join(NAMES)}.")
-            self._probability = float(order.get("probability", 1.0))
-            self._once = bool(order.get("once", True))
-            self._random = random.Random(order.get("seed"))  # noqa: S311
+            self._probability = float(settings.get("probability", 1.0))
+            self._once = bool(settings.get("once", True))
+            self._random = random.Random(settings.get("seed"))  # noqa: S311
             self._at = at
             log.warning("crash point %s is armed", at)
         except FileNotFoundError:
@@ -68,19 +76,19 @@ class CrashPoints:
         return self._at == name
 
     def at(self, name: str) -> None:
-        """Kill this process if the crash point ``name`` is armed, with the order's probability."""
+        """Kill this process with the configured probability if crash point ``name`` is armed."""
         if self._at == name and self._random.random() < self._probability:
-            # Only one thread may go on. A second one would be faster, as RepeatFilter drops its
-            # equal warning, and would kill the process before the first one's warning is written.
+            # Let only one thread through. RepeatFilter would drop a second thread's warning, so
+            # that thread could kill the process before the first warning is written.
             with self._dying:
                 if self._once:
-                    # Before the kill: the restarted worker must not find the order again.
+                    # Delete the file first, so that the restarted worker does not crash again.
                     self._file.unlink(missing_ok=True)
                 log.warning("crash point %s", name)
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def with_crash_point(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the pieces, with the crash point while-counting after each."""
+        """Yield each chunk, checking the while-counting crash point after it."""
         for piece in pieces:
             yield piece
             self.at("while-counting")

@@ -1,9 +1,8 @@
-"""The worker: claims splits, counts their words, commits the counts to every replica.
+"""The worker daemon, which claims splits, counts them and commits the counts to every replica.
 
-It keeps no state of its own: everything is in Redis or in the input, so it may die between any two
-instructions. It serves all open jobs in turn, a batch of splits each (wc/worker/step.py). With
-``--job`` it works on one job, and exits 0 when every manifest is sealed and every dot is settled.
-Otherwise it runs until it is asked to stop.
+The worker is stateless, so it can safely be killed at any moment. It cycles through the open jobs
+and processes one batch of splits from each (wc/worker/step.py). With ``--job``, it works on a
+single job and exits with code 0 when no splits remain. Otherwise, it runs until it is stopped.
 """
 
 from __future__ import annotations
@@ -24,18 +23,18 @@ from wc.worker.step import Stepper
 
 log = logging.getLogger(__name__)
 
-#: Seconds that an idle worker waits for a wake-up before it looks for work again.
+#: How long an idle worker waits for a wake-up before checking for work again.
 IDLE_SECONDS = 1.0
-#: The minimum while jobs are open but no split is free: a lease may expire at any moment.
+#: The minimum wait when jobs are open but all splits are leased. A lease may expire at any time.
 POLL_SECONDS = 0.1
 
 
 class Worker:
-    """One worker process; ``index`` is its number on the host, from 0."""
+    """A worker process. ``index`` is its zero-based number on the host."""
 
     def __init__(self, config: Config, index: int) -> None:
         self._place = f"{config.host}/worker-{index}"
-        # The process id tells a restarted worker from its predecessor.
+        # The PID distinguishes a restarted worker from its predecessor.
         self.name = f"{self._place}:{os.getpid()}"
         self.stopping = False
         self._per_host = config.workers_per_host
@@ -50,12 +49,12 @@ class Worker:
         self._last_wake = b"0"
 
     def run(self, job: str | None = None) -> None:
-        """Work until asked to stop; with ``job``, until that job is settled."""
+        """Process splits until asked to stop or, if ``job`` is given, until that job is settled."""
         while not self.stopping:
             jobs = [spec for spec in self._jobs.specs() if job in (None, spec.name)]
             jobs = [spec for spec in jobs if self.accepts_job(spec)]
             begun = time.monotonic()
-            progress = [self._stepper.step(spec) for spec in jobs]  # a batch of each
+            progress = [self._stepper.step(spec) for spec in jobs]  # one batch per job
             if any(progress):
                 continue
             workers = self._per_host * len(self._replicas.all)
@@ -64,15 +63,15 @@ class Worker:
             if job is not None and (not jobs or self._settled(jobs[0])):
                 break
             self._idle(pause if jobs else IDLE_SECONDS)
-            if not any(spec.stream for spec in jobs):  # a stream wakes workers for every few files
+            if not any(spec.stream for spec in jobs):  # streams wake workers too often for this
                 self._jobs.refresh()
         self._stepper.wait()
 
     def accepts_job(self, spec: JobSpec) -> bool:
-        """Return True if this worker counts for the job.
+        """Return True if this worker should work on the job.
 
-        It does unless the job names other workers. It also replaces those while one of their hosts
-        does not answer: otherwise nobody would finish the job.
+        A job can be restricted to specific workers. The restriction is lifted while any of their
+        hosts is unreachable, because the job might otherwise never finish.
         """
         if not spec.workers or self._place in spec.workers:
             return True

@@ -1,7 +1,7 @@
-"""Search for claimed splits that some replica already has: a copy costs less than a recount.
+"""Find claimed splits that a replica already has, because copying is cheaper than recounting.
 
-Before a worker counts a split, it asks every reachable replica for the split's dot. After a Redis
-has lost its latest writes, its queue hands out old splits again; most of them are found this way.
+A worker checks every reachable replica before it counts a split. When Redis loses recent writes,
+its queue hands out old splits again, and this check catches most of them.
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from wc.backends.replica_set import ReplicaSet
 def known_deltas(
     replicas: ReplicaSet, job: str, claims: Sequence[Claim], *, fetch: bool = True
 ) -> tuple[dict[int, bytes], set[int]]:
-    """Return the deltas that some replica has, by seq, and the seqs that need no work.
+    """Return the existing deltas for these claims, and the splits that can be skipped entirely.
 
-    The claims are from one queue. A split that is retracted, or inside a replica's base, needs
-    neither counting nor a copy. Without ``fetch``, neither does any split that a replica has.
+    Splits are identified by sequence number, so all claims must come from the same queue. Retracted
+    and compacted splits can be skipped. If ``fetch`` is false, so can any split that is already on
+    a replica.
     """
     origin, seqs = claims[0].origin, [claim.seq for claim in claims]
     copies: dict[int, bytes] = {}

@@ -1,8 +1,8 @@
-"""Leases: a heartbeat renews this worker's leases while it counts.
+"""Renew a worker's leases in the background while it counts.
 
-A dead or stopped worker renews nothing, so its splits are free when their leases expire. A slow
-worker goes on renewing and keeps them. A lease that is lost all the same, as in a long stall, costs
-a second count but never a wrong result: each dot is applied once.
+A dead or paused worker stops renewing, so its splits become available when the leases expire. A
+slow worker keeps renewing and holds on to its splits. Losing a lease during a long stall causes
+duplicate work but never a wrong result, because each dot is applied only once.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from wc.core.messages import plural
 
 log = logging.getLogger(__name__)
 
-#: Renewals per lease: two may fail before it expires.
+#: Renewals per lease period, so that two can fail before the lease expires.
 BEATS_PER_LEASE = 3
 
 
 class LeaseKeeper:
-    """Renews the leases of the claims that it holds, in a thread of its own, until closed."""
+    """Renews a set of leases in a background thread until it is closed."""
 
     def __init__(self, replicas: ReplicaSet, consumer: str, lease_seconds: float) -> None:
         self._replicas = replicas
@@ -47,7 +47,7 @@ class LeaseKeeper:
                 self._lost.discard(_key(job, claim))
 
     def lost(self, job: str, claim: Claim) -> bool:
-        """Return True if the lease is lost: another worker took the split over or settled it."""
+        """Return True if another worker has taken over or settled the split."""
         return _key(job, claim) in self._lost
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class LeaseKeeper:
         try:
             renewed = replica.queue(job).renew(self._consumer, origin, entries)
         except Unavailable as error:
-            # The split may be counted twice, and is applied once.
+            # The split may be counted twice, but it will only be applied once.
             log.warning("cannot renew %s on %s: %s", plural(len(entries), "lease"), home, error)
             return
         with self._lock:

@@ -1,4 +1,4 @@
-"""The list of open jobs, read from the first replica that answers, the own host's first."""
+"""Read the list of open jobs from the local replica, falling back to the other replicas."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
 
-#: Seconds after which the list is read again.
+#: How long to cache the list.
 JOBS_SECONDS = 0.25
 
 
@@ -25,7 +25,7 @@ class OpenJobs:
         self._no_answer = False
 
     def specs(self) -> list[JobSpec]:
-        """Return the open jobs; none while no replica answers."""
+        """Return the open jobs, or an empty list if no replica responds."""
         now = time.monotonic()
         if now >= self._until or not self._jobs:
             self._jobs = self._read()
@@ -33,11 +33,11 @@ class OpenJobs:
         return self._jobs
 
     def refresh(self) -> None:
-        """Have the next call of ``specs`` read the list again."""
+        """Invalidate the cache, so that the next call to ``specs`` reloads the list."""
         self._until = 0.0
 
     def _read(self) -> list[JobSpec]:
-        # The own host's replica knows every job. Others are asked only if it is unreachable.
+        # The local replica comes first and has every job. The rest are only a fallback.
         for replica in self._replicas.available():
             try:
                 jobs = replica.registry.open_jobs()

@@ -1,13 +1,13 @@
-"""One step of a worker: a batch of splits, from claim to commit.
+"""Process one batch of splits, from claim to commit.
 
-    claim      lease free splits, or splits whose lease has expired; or take a speculative copy
-    look up    copy deltas that a replica already has, and drop splits that need no counting
-    count      count the rest while a heartbeat renews the leases; record failures at the queue
-    commit     send the deltas to all replicas, in the background, while the next batch is counted
-    release    stop renewing the leases
+1. Claim: lease available or expired splits, or start a speculative copy of a straggler.
+2. Look up: copy deltas that a replica already has, and drop splits that do not need counting.
+3. Count: count the remaining splits while renewing their leases, and record any failures.
+4. Commit: send the deltas to all replicas in the background while counting the next batch.
+5. Release: stop renewing the leases.
 
-A worker may die at any point: the lease expires, and another worker begins again with the same
-split. A dot that two workers have counted is applied once.
+If the worker dies at any point, its leases expire and another worker starts those splits over. A
+split that is counted twice is still applied only once.
 """
 
 from __future__ import annotations
@@ -42,15 +42,18 @@ from wc.worker.wait_note import WaitNote
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two searches for a stream's splits beyond the own host's queue.
+#: How often to look for a stream's splits outside the local queue.
 SEARCH_SECONDS = 0.1
 
 Request = Callable[[WorkQueue], list[Claim]]
 
 
 class Batch(NamedTuple):
-    """Splits that are counted and not yet committed: their deltas, the CPU seconds of each, and
-    whether its delta was copied from a replica."""
+    """Counted splits that are waiting to be committed.
+
+    The parallel lists hold each split's claim, delta and CPU time, and whether the delta was copied
+    from a replica.
+    """
 
     claims: list[Claim]
     deltas: list[bytes]
@@ -59,7 +62,7 @@ class Batch(NamedTuple):
 
 
 class Stepper:
-    """Runs one worker's steps; ``name`` is the worker's name in its leases."""
+    """Processes batches for one worker. ``name`` identifies the worker in its leases."""
 
     def __init__(
         self,
@@ -84,10 +87,10 @@ class Stepper:
         self._work = WorkLog(config.jobs, self._worker)
 
     def step(self, spec: JobSpec) -> bool:
-        """Claim and count a batch of the job's splits, and begin to commit it.
+        """Claim and count a batch of splits, and start committing it in the background.
 
-        Returns False if no split was free, or if none could be counted. Raises what the last
-        batch's commit raised.
+        Returns False if no splits were available or none could be counted. Re-raises any exception
+        from the previous batch's commit.
         """
         claims = self._claim(spec)
         if not claims:
@@ -99,11 +102,11 @@ class Stepper:
         self._drop(spec, [claim for claim in claims if claim.seq in done])
         batch = self._count(spec, [c for c in claims if c.seq not in done], copies)
         self._background.run(partial(self._commit, spec, batch, leased))
-        # False makes a worker that can read no file pause, so that others can claim the splits.
+        # If this worker cannot read any files, False makes it pause so that other workers can try.
         return bool(batch.claims or done)
 
     def wait(self) -> None:
-        """Return once the last batch is committed."""
+        """Wait until the last batch has been committed."""
         self._background.wait()
 
     def close(self) -> None:
@@ -113,7 +116,7 @@ class Stepper:
     # Claim.
 
     def _claim(self, spec: JobSpec) -> list[Claim]:
-        """Claim splits of one queue; [] if none is free anywhere."""
+        """Claim splits from the first queue that has any, or return an empty list."""
         refusal = ""
         for replica, request in self._requests(spec):
             if self._stopping():
@@ -122,7 +125,7 @@ class Stepper:
                 continue
             try:
                 if claims := request(replica.queue(spec.name)):
-                    if len(claims) == max(2, spec.batch):  # probably more are free
+                    if len(claims) == max(2, spec.batch):  # more splits are probably available
                         self._search_at = 0.0
                     return claims
             except Unavailable as error:
@@ -133,32 +136,31 @@ class Stepper:
         return []
 
     def _requests(self, spec: JobSpec) -> Iterator[tuple[Replica, Request]]:
-        """Yield the requests for work, in the order in which they are tried.
+        """Yield the ways to find work, in order of preference.
 
-        First the own host's queue, and expired leases there. With shared files, then the same at
-        the other origins. Last, copies of stragglers. A stream wakes workers for every few files,
-        so beyond the own host's queue it is searched only every SEARCH_SECONDS, or while full
-        batches come.
+        The worker tries its local queue and expired leases first, then those of other hosts if
+        files are shared, and finally speculative copies of stragglers. Streams wake workers very
+        often, so for a stream the full search runs only every SEARCH_SECONDS or after a full batch.
         """
         host, limit = self._config.host, self._config.max_deliveries
         lease_ms = int(self._config.lease_seconds * 1000)
-        # A host's Redis has its own origin's queue; with shared files, also the queues of origins
-        # that its driver has adopted.
+        # Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
         origins = spec.origins if spec.shared else (host,)
         by_name = self._replicas.by_name
-        # Each host begins with its successor, so that not all workers ask the same one.
+        # Each host starts with the next host in the ring, which spreads the load.
         ring = sorted(
             by_name.keys() & set(spec.origins) & set(origins), key=lambda o: (o < host, o)
         )
         away = [name for name in ring if not by_name[name].available()]
-        # Other hosts' adopted queues are asked for if their origins do not answer here either.
+        # Check another host's adopted queues only if their origins are unreachable from here too.
         homes = [(by_name[o], origins if o == host else (o, *away)) for o in ring]
         if spec.stream and homes and time.monotonic() < self._search_at:
             yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
             return
         self._search_at = time.monotonic() + SEARCH_SECONDS
         for number, (replica, queues) in enumerate(homes):
-            if number == 1 and spec.stream:  # own files would wait while a claim meets a cut link
+            # Ping first, because a claim that hangs on a partitioned link would delay local files.
+            if number == 1 and spec.stream:
                 self._replicas.ping()
             yield replica, methodcaller("claim", self._name, spec.batch, queues)
             yield replica, methodcaller("takeover", self._name, lease_ms, spec.batch, limit, queues)
@@ -172,7 +174,7 @@ class Stepper:
             try:
                 self._queue(spec, claims[0]).drop(claims[0].origin, claims)
             except Unavailable as error:
-                log.warning("%s", error)  # the next worker drops them, when the lease has expired
+                log.warning("%s", error)  # the next worker drops them after the lease expires
 
     # Count.
 
@@ -217,7 +219,7 @@ class Stepper:
         return count_split(spec, claim, self._name, pieces, count)
 
     def _under_lease(self, job: str, claim: Claim, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the pieces of a split. Raises SplitAbandoned once the lease is lost."""
+        """Yield a split's chunks, raising SplitAbandoned if the lease is lost."""
         for piece in self._crash.with_crash_point(pieces):
             if self._leases.lost(job, claim):
                 raise SplitAbandoned("lost the lease")
@@ -225,7 +227,7 @@ class Stepper:
 
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
         if not claim.deliveries and (failure.host_specific or not failure.final):
-            return  # this failure of a speculative copy does not count against the split
+            return  # a speculative copy's local or temporary failure is not held against the split
         limit = self._config.max_deliveries
         host = self._config.host
         others = [r.name for r in self._replicas.available() if r.name != host]

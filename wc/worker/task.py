@@ -1,7 +1,7 @@
-"""A map or reduce task, in a process of its own: an app may hang, crash or leak resources.
+"""Run each map or reduce task in its own process, in case the app hangs, crashes or leaks.
 
-The process runs wc/worker/task_process.py as the workers' user. It is forked from a server that has
-already imported what tasks need (multiprocessing's forkserver).
+The process runs wc/worker/task_process.py as the worker user. It is started by multiprocessing's
+fork server, which preloads the modules that tasks need.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ from wc.worker.count_split import TaskFailed
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two checks of the lease while a task runs.
-LOOK_SECONDS = 0.05
+#: How often to check the lease while a task is running.
+POLL_SECONDS = 0.05
 
 _context = get_context("forkserver")
 _context.set_forkserver_preload([task_process.__name__])
 
 
 class Task:
-    """A claimed map or reduce task, in the form of a split's pieces.
+    """Adapts a map or reduce task to the Pieces interface that split readers use.
 
-    It yields empty pieces until the task is done. A failed task is retried at once on this host,
-    then on each other host: about ``max_deliveries`` attempts in all.
+    It yields empty chunks until the task is done. A failed task is retried immediately on this host
+    and then on each of the other hosts, for a total of about ``max_deliveries`` attempts.
     """
 
     def __init__(self, spec: JobSpec, claim: Claim, replicas: ReplicaSet, config: Config) -> None:
@@ -65,28 +65,31 @@ class Task:
         return self.path, offset
 
     def close(self) -> None:
-        """Kill the task's process if it still runs."""
+        """Kill the task's process if it is still running."""
         self._pieces.close()
 
     def counters(self, pieces: Iterable[bytes]) -> bytes:
         """Run the task and return its counters as a delta.
 
-        ``pieces`` are the task's own, wrapped by the caller to check the lease.
+        ``pieces`` is this task's iterator, wrapped by the caller to check the lease.
         """
         for _ in pieces:
             pass
         return delta.pack(self._counted)
 
     def _job_and_task(self) -> tuple[MapReduceJob, str | int]:
-        """Return the map-reduce job and its task: a map task's name or a reduce task's number."""
+        """Return the map-reduce job, and either the map task's name or the reduce task's number."""
         if self._tasks.kind == "map":
             return job_of(self._tasks, {self._name: self._split}), self._name
         number = int(re.sub(r".*\D", "", self.path))
         return job_of(self._tasks, splits_of(self._tasks.maps, self._replicas)), number
 
     def _is_obsolete(self) -> bool:
-        """Return True if the job has been complete and its intermediate files are removed. A Redis
-        has then lost the task's counters, but the output does not need the task any more."""
+        """Return True if the job already completed and its intermediate files were removed.
+
+        This happens when Redis loses the task's counters afterward. The output is unaffected, so
+        the task does not need to run again.
+        """
         if os.path.exists(self._tasks.folder):
             return False
         folder = JobFolder(self._log.parent)
@@ -94,8 +97,8 @@ class Task:
         return bool(outcome and outcome.get("complete"))
 
     def _run(self) -> Generator[bytes, None, None]:
-        """Run the task until an attempt succeeds. Raises TaskFailed, LookupError."""
-        self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job folder
+        """Run the task, retrying on failure. Raises TaskFailed or LookupError."""
+        self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job directory
         if self._is_obsolete():
             return
         task = self._job_and_task()
@@ -122,7 +125,7 @@ class Task:
             yield b""
             answer = None
             while not isinstance(answer, list):
-                while not receiver.poll(LOOK_SECONDS):
+                while not receiver.poll(POLL_SECONDS):
                     if time.monotonic() > deadline:
                         raise TaskFailed(
                             f"{app}: The task timed out after {self._tasks.seconds:g} s. "
@@ -140,7 +143,7 @@ class Task:
             if reason:
                 raise TaskFailed(*reason)
         finally:
-            with suppress(ProcessLookupError):  # it has ended, and no program of the app runs
+            with suppress(ProcessLookupError):  # the task and its subprocesses have already exited
                 os.killpg(cast(int, process.pid), signal.SIGKILL)
             process.kill()
             process.join()

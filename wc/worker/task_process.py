@@ -1,8 +1,8 @@
-"""The program of a map or reduce task's process.
+"""The code that runs inside a map or reduce task's process.
 
-The process and the programs that the app starts are a group, which ends with the worker. The app's
-output goes to a log in the job's folder. No client of Redis is imported: that takes longer than
-many tasks.
+The task and its subprocesses form a process group, which is killed if the worker exits. The app's
+output goes to a log in the job directory. This module avoids importing the Redis client, which
+would take longer than many tasks.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from wc.mapreduce.app import AppError
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.runs import DamagedRun
 
-#: Errors whose text says what is wrong and where; others need a traceback.
-CLEAR_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
+#: Errors whose messages are self-explanatory. Any other error is logged with a traceback.
+EXPECTED_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
 
 
 def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> None:
-    """Run a map task (a name) or a reduce task (a number).
+    """Run a map task if ``task`` is a name, or a reduce task if it is a number.
 
-    Sends the path of each small file before it is read, and at the end a list: the task's counters,
-    and the reason if it failed.
+    The path of each small file is sent to the worker before the file is read. The final message is
+    [counters] on success, or [{}, reason] on failure.
     """
     os.setpgid(0, 0)
-    gc.set_threshold(100_000)  # most objects live until the task's end, so looking seldom is enough
+    gc.set_threshold(100_000)  # most objects live until the task finishes, so collect rarely
     threading.Thread(target=_end_with_worker, daemon=True).start()
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the worker ends this process
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the worker is responsible for stopping it
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     file = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(file, 1)
@@ -45,10 +45,10 @@ def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> Non
         counters = job.map(task, on_file=sender.send) if isinstance(task, str) else job.reduce(task)
         sender.send([dict(counters)])
     except (Exception, DamagedRun) as error:
-        if isinstance(error, CLEAR_ERRORS):
+        if isinstance(error, EXPECTED_ERRORS):
             sender.send([{}, str(error)])
         else:
-            with suppress(OSError):  # the error may be that the log's disk is full
+            with suppress(OSError):  # the log's disk may be full
                 traceback.print_exc()
             sender.send([{}, f"{printable(job.app_path)}: {type(error).__name__}: {error}"])
     finally:

@@ -1,4 +1,4 @@
-"""Notes why a worker waits, in the job's folder for its host's driver."""
+"""Tell the driver why a worker is waiting, through a file in the job directory."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from pathlib import Path
 
 from wc.jobs.folder import JobFolder
 
-#: Seconds until the same reason is written again, well before it expires there.
+#: How often to rewrite an unchanged reason, so that it does not expire.
 REPEAT_SECONDS = 5.0
 
 
 class WaitNote:
-    """One worker's notes. ``jobs`` is the folder with the host's job folders."""
+    """Records why one worker is waiting. ``jobs`` is the host's jobs directory."""
 
     def __init__(self, jobs: Path, worker: str) -> None:
         self._jobs, self._worker = jobs, worker
         self._written: dict[str, tuple[str, float]] = {}  # job -> reason, monotonic seconds
 
     def write(self, job: str, reason: str) -> None:
-        """Note the reason; "" once the worker goes on."""
+        """Record why the worker is waiting, or pass "" when it resumes."""
         known, at = self._written.get(job, ("", 0.0))
         if reason == known and (not reason or time.monotonic() - at < REPEAT_SECONDS):
             return
@@ -28,5 +28,5 @@ class WaitNote:
             self._written[job] = reason, time.monotonic()
         else:
             del self._written[job]
-        with suppress(OSError):  # counting goes on with a full disk
+        with suppress(OSError):  # a full disk must not stop the worker
             JobFolder(self._jobs / job).write_wait(self._worker, reason)

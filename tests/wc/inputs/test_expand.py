@@ -104,7 +104,7 @@ def test_a_pipe_is_named_and_not_waited_for(tmp_path: Path, pattern: str) -> Non
 
 
 def test_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(expand, "MOST_FILES", 3)
+    monkeypatch.setattr(expand, "MAX_FILES", 3)
     monkeypatch.setattr(expand, "PROGRESS_FILES", 1)
     seen: list[int] = []
     for number in range(4):

@@ -1,1 +1,1 @@
-"""Paths, links and durable files. Runs on hosts and on the controller."""
+"""Helpers for paths, URLs and durable files, used by both hosts and the controller."""

@@ -1,8 +1,7 @@
-"""Atomic replacement of a file: a reader, also after a power cut, finds the old one or the new one.
+"""Replace files atomically, so that readers never see a partial file, even after a power cut.
 
-The content is written to a temporary file beside the target and renamed over it. A rename is atomic
-for readers. It survives a power cut only if the content was on disk before, and the folder, which
-holds the names, is on disk after it: both are fsynced.
+The content is written to a temporary file in the same directory, which is then renamed over the
+target. To make this durable, the file is fsynced before the rename and the directory after it.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ from typing import BinaryIO
 
 @contextmanager
 def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterator[BinaryIO]:
-    """Yield a temporary file, to be written itself or by its name; at the end it becomes ``path``.
+    """Yield a temporary file that replaces ``path`` when the block exits.
 
-    If the block raises, ``path`` is unchanged and the temporary file is removed. ``mode``: the
-    permissions of a new file. ``durable=False`` skips the fsyncs, for a file that may be lost.
-    Raises OSError.
+    The caller can write to the file object or open the file by name. If the block raises, the
+    temporary file is removed and ``path`` is unchanged. ``mode`` sets the new file's permissions.
+    Pass ``durable=False`` to skip fsync if losing the file is acceptable. Raises OSError.
     """
     temporary = path.with_name(f"{path.name}.part")
     try:
@@ -36,26 +35,26 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
 
 
 def write(path: Path, content: str | bytes, *, durable: bool = True) -> None:
-    """Replace ``path`` by a file with this content, text as UTF-8. Raises OSError."""
+    """Atomically write ``content`` to ``path``, encoding strings as UTF-8. Raises OSError."""
     with replacing(path, durable=durable) as file:
         file.write(content.encode() if isinstance(content, str) else content)
 
 
 def rename(source: Path, target: Path, *, durable: bool = True) -> None:
-    """Rename a file within its folder, replacing ``target``. Raises OSError."""
+    """Rename a file within its directory, replacing ``target``. Raises OSError."""
     source.replace(target)
     if durable:
         sync_folder(target.parent)
 
 
 def make_folder(folder: Path) -> None:
-    """Create a folder, if it is missing, so that it survives a power cut. Raises OSError."""
+    """Create a directory if necessary, and make sure it survives a power cut. Raises OSError."""
     folder.mkdir(parents=True, exist_ok=True)
     sync_folder(folder.parent)
 
 
 def sync_folder(folder: Path) -> None:
-    """Fsync a folder, so that the names in it survive a power cut. Raises OSError."""
+    """Fsync a directory so that its entries survive a power cut. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

@@ -1,6 +1,7 @@
-"""Files of JSON values, one a line, to which a program appends.
+"""Append-only files with one JSON value per line.
 
-A kill or a power cut may leave half a line. Readers skip it, and the next line begins anew.
+A crash or power cut can leave a partial line. Readers skip it, and the next write starts a new
+line.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from wc.core.files.atomic_file import sync_folder
 
 
 def read(path: Path) -> Iterator[Any]:
-    """Yield the rows of a file; none if it does not exist."""
+    """Yield the rows in a file. A missing file is treated as empty."""
     with suppress(FileNotFoundError), path.open("rb") as lines:
         for line in lines:
             with suppress(ValueError):
@@ -24,8 +25,10 @@ def read(path: Path) -> Iterator[Any]:
 
 
 def append(path: Path, rows: Iterable[Any], *, durable: bool = True) -> None:
-    """Append all rows, or raise OSError and append none, as on a full disk. If ``durable``, they
-    and all earlier rows survive a power cut."""
+    """Append rows to a file, rolling back and raising OSError if the write fails.
+
+    If ``durable`` is true, the whole file is synced so that it survives a power cut.
+    """
     text = b"".join(json.dumps(row).encode() + b"\n" for row in rows)
     with path.open("ab+", buffering=0) as file:
         end = file.tell()

@@ -1,7 +1,7 @@
-"""Links to files of a web server. A link's query may be a secret, such as a signature.
+"""Redact the query strings of HTTP URLs, which may contain secrets such as signatures.
 
-A job stores the whole link, as its workers need it. Messages, logs, command lines, recorded runs
-and the keys of map-reduce get `without_secret(link)`.
+A job stores the full URL because its workers need it. Messages, logs, command lines, recorded runs
+and map-reduce keys use `without_secret(link)` instead.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ def is_link(path: str) -> bool:
 
 
 def without_secret(path: str) -> str:
-    """Return a link with a digest in place of its query, so that links which differ only there
-    keep different names. Return any other path as it is."""
+    """Replace the query string of an HTTP URL with a hash. Other paths are returned unchanged.
+
+    The hash keeps URLs distinct when they differ only in their query strings.
+    """
     name, _, query = path.partition("?")
     if not (query and is_link(path)) or query.startswith(_HIDDEN):
         return path
@@ -25,5 +27,5 @@ def without_secret(path: str) -> str:
 
 
 def without_secrets(patterns: str) -> str:
-    """Return a job's input, which has a glob or link on each line, without secrets."""
+    """Redact every URL in a newline-separated list of globs and URLs."""
     return "\n".join(map(without_secret, patterns.split("\n")))

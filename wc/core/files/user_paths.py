@@ -1,8 +1,10 @@
-"""The one reader of the paths and globs that users type. It imports next to nothing.
+"""Normalize the paths and globs that users provide.
 
-`~`, `{a,b}` and `..` mean what they mean in a shell. The names of the working folder and of the
-home folder are never globs, and neither is the name of a file that exists. The results are
-absolute, as hosts have other working folders; reading a result again does not change it.
+`~`, `{a,b}` and `..` work as they do in a shell. The working directory, the home directory and the
+names of existing files are never treated as globs. Results are absolute because hosts have
+different working directories. Normalizing a result again does not change it.
+
+All user-supplied paths go through this module, so it keeps its imports to a minimum.
 """
 
 from __future__ import annotations
@@ -14,27 +16,28 @@ from collections.abc import Callable, Iterable, Iterator
 
 from wc.core.files.links import without_secret
 
-#: A wildcard within a name: a star, a question mark, or a set of characters.
+#: A wildcard: `*`, `?` or a character class.
 MAGIC = re.compile(r"\*|\?|\[!?\]?[^\]/]*\]")
 #: The innermost `{a,b}`; `[{]` is a literal brace.
 BRACES = re.compile(r"(?<!\[)\{([^{}]*,[^{}]*)\}")
-#: A sequence such as `{1..9}`, which shells expand and this module refuses.
+#: A range such as `{1..9}`. Shells expand ranges, but this module rejects them.
 SEQUENCE = re.compile(r"(?<!\[)\{\w+\.\.\w+\}")
-#: A special character that stands for itself.
+#: An escaped special character.
 ESCAPED = re.compile(r"\[([*?[{])\]")
-#: The scheme whose URLs are paths.
+#: The URL scheme for local paths.
 FILE = "file://"
 
 
 def absolute(typed: str, folder: str = "") -> str:
-    """Return the path of one file or folder. A relative one starts from ``folder``, by default
-    from the working folder. A URL stays as it is."""
+    """Make a path absolute. URLs are returned unchanged.
+
+    Relative paths are resolved against ``folder``, which defaults to the working directory.
+    """
     return typed if "://" in typed else _tidy(os.path.join(*_start(typed, folder)), os.path.islink)
 
 
 def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
-    """Return the globs without braces that the typed ones stand for, each once. Raises
-    ValueError."""
+    """Expand braces, make the globs absolute and remove duplicates. Raises ValueError."""
     found: list[str] = []
     for text in typed:
         if not text or "\n" in text:
@@ -50,7 +53,7 @@ def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
 
 
 def pattern(typed: str, folder: str = "") -> str:
-    """Return one glob as an absolute one; its braces stay."""
+    """Make a glob absolute without expanding its braces."""
     if typed.startswith(FILE):
         return FILE + pattern(typed.removeprefix(FILE), folder)
     if "://" in typed:
@@ -72,7 +75,7 @@ def escape(path: str) -> str:
 
 
 def unescape(text: str) -> str:
-    """Return the path that a glob names if its wildcards are read as letters."""
+    """Convert an escaped glob back to a literal path."""
     return ESCAPED.sub(r"\1", text)
 
 
@@ -82,7 +85,7 @@ def is_literal(text: str) -> bool:
 
 
 def _start(typed: str, folder: str) -> tuple[str, str]:
-    """Return the folder from which a path starts, and the rest of the path."""
+    """Split a path into its base directory and the remainder."""
     first, _, rest = typed.partition("/")
     if (home := os.path.expanduser(first)) != first:
         return home, rest.lstrip("/")
@@ -92,8 +95,11 @@ def _start(typed: str, folder: str) -> tuple[str, str]:
 
 
 def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
-    """Remove `.`, `//` and `..`. A `..` behind a link stays for the kernel, which follows the link
-    with the rights of the process that opens the path."""
+    """Collapse `.`, `//` and `..` in a path.
+
+    A `..` after a symlink is left for the kernel to resolve, using the permissions of the process
+    that opens the path.
+    """
     parts: list[str] = []
     for part in path.split("/"):
         if part == ".." and parts[-1:] != [".."] and not is_link("/" + "/".join(parts)):
@@ -104,7 +110,7 @@ def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
 
 
 def _alternatives(text: str) -> Iterator[str]:
-    """Yield the globs that a glob stands for: xa and xb for `x{a,b}`."""
+    """Expand the braces in a glob. For example, `x{a,b}` yields `xa` and `xb`."""
     match = BRACES.search(text)
     if not match:
         yield text

@@ -1,1 +1,1 @@
-"""Pace, batch and overlap work. Runs on hosts."""
+"""Rate limiting, batching and background calls for code that runs on hosts."""

@@ -1,4 +1,4 @@
-"""A background call: it runs in a thread while its caller prepares the next one."""
+"""Run a call in a background thread while the caller prepares the next one."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 
 class BackgroundCall:
-    """Runs calls one at a time. The next ``run`` or ``wait`` raises the exception of a call."""
+    """Runs one call at a time. Exceptions are re-raised by the next ``run`` or ``wait``."""
 
     def __init__(self, name: str) -> None:
         self._pool = ThreadPoolExecutor(1, thread_name_prefix=name)
         self._last: Future[None] | None = None
 
     def run(self, work: Callable[[], None]) -> None:
-        """Wait for the last call to end, then start ``work``."""
+        """Wait for the previous call to finish, then start ``work``."""
         self.wait()
         self._last = self._pool.submit(work)
 
     def wait(self) -> None:
-        """Wait for the last call to end."""
+        """Wait for the current call to finish."""
         last, self._last = self._last, None
         if last is not None:
             last.result()

@@ -1,10 +1,10 @@
-"""Fetching many deltas with bounded memory: the last batch determines the next one's size."""
+"""Fetch deltas in adaptively sized batches to limit memory use."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-#: Approximate bytes of a batch, and its maximum number of deltas.
+#: Target batch size in bytes, and the maximum number of deltas per batch.
 BATCH_BYTES, BATCH_DOTS = 8 << 20, 256
 
 Fetch = Callable[[list[int]], Sequence[bytes | None]]
@@ -13,11 +13,11 @@ Fetch = Callable[[list[int]], Sequence[bytes | None]]
 def batches(
     seqs: Sequence[int], fetch: Fetch, allowed: Callable[[], int] = lambda: BATCH_BYTES
 ) -> Iterator[list[tuple[int, bytes]]]:
-    """Yield the deltas that ``fetch`` returns for ``seqs``, in order, in batches of (seq, delta).
+    """Fetch the deltas for ``seqs`` in order, and yield them in batches of (seq, delta).
 
-    The first batch is one delta. Each next one would have BATCH_BYTES, or fewer if ``allowed()``
-    returns fewer, if its deltas were as large as those of the last batch. Ends when ``allowed()``
-    returns 0. Dots without a delta are left out.
+    The first batch contains a single delta. Later batches aim for BATCH_BYTES or ``allowed()``
+    bytes, whichever is smaller, based on the average delta size in the previous batch. Iteration
+    stops when ``allowed()`` returns 0. Missing deltas are skipped.
     """
     position, mean = 0, BATCH_BYTES
     while position < len(seqs) and (maximum := min(BATCH_BYTES, allowed())) > 0:

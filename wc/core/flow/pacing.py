@@ -1,23 +1,25 @@
-"""The pace of processes that poll all replicas.
+"""Poll intervals for processes that query every replica.
 
-Their calls grow with the square of the number of hosts, so they poll less often in a large cluster.
-They also poll less often when answers are slow, so that load causes no further load.
+The total number of calls is quadratic in the number of hosts, so large clusters poll less often.
+Processes also back off when responses are slow, to avoid making an overload worse.
 """
 
 from __future__ import annotations
 
-#: The number of replicas up to which intervals are as stated.
+#: Intervals are scaled up only in clusters with more replicas than this.
 FEW_REPLICAS = 3
-#: Maximum seconds of a pause, for each process that polls, and in all.
+#: Upper limits on a pause: per polling process, and overall.
 SECONDS_EACH, LONGEST_SECONDS = 0.075, 2.0
 
 
 def interval(seconds: float, replicas: int) -> float:
-    """Return the interval that is ``seconds`` with few replicas."""
+    """Scale a poll interval to the number of replicas."""
     return seconds * max(1.0, replicas / FEW_REPLICAS)
 
 
 def pause(took: float, processes: int) -> float:
-    """Return the seconds to wait after a poll that ``took`` these seconds, so that of so many
-    ``processes`` one polls at a time, on average."""
+    """Return how long to sleep after a poll that lasted ``took`` seconds.
+
+    The aim is for only one of the ``processes`` to be polling at a time, on average.
+    """
     return min(took * processes, SECONDS_EACH * processes, LONGEST_SECONDS)

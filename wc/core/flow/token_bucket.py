@@ -1,10 +1,11 @@
-"""A token bucket: it limits bytes per second, with a burst. Pure: the clock is an argument.
+"""A token bucket that limits throughput in bytes per second (see RFC 2697).
 
-The bucket fills at a constant rate up to its burst, and callers take out the bytes that they moved.
-They do not wait for it: while it is empty they leave the work for later. The size of a delta is
-known only after it was fetched, so the last one may overdraw the bucket. Then nothing is left until
-the debt is paid. So the rate holds on average, and a delta larger than the burst still gets
-through. (RFC 2697, A Single Rate Three Color Marker, describes the token bucket.)
+The bucket refills at a constant rate, up to the burst size. Callers never block. If the bucket is
+empty, they postpone their work.
+
+A delta's size is not known until it has been fetched, so a caller may overdraw the bucket, which
+then stays empty until the debt is repaid. This maintains the average rate while still letting
+through deltas that are larger than the burst size.
 """
 
 from __future__ import annotations
@@ -13,10 +14,10 @@ from collections.abc import Callable
 
 
 class TokenBucket:
-    """A bucket that is full at first.
+    """A token bucket that starts out full.
 
-    ``rate`` is in bytes per second, ``burst`` in bytes; ``clock`` returns seconds and is monotonic.
-    Raises ValueError unless rate and burst are positive.
+    ``rate`` is in bytes per second and ``burst`` is in bytes. ``clock`` must return monotonic time
+    in seconds. Raises ValueError unless both the rate and the burst are positive.
     """
 
     def __init__(self, rate: float, burst: float, clock: Callable[[], float]) -> None:
@@ -30,21 +31,21 @@ class TokenBucket:
         self._clock = clock
         self._level = burst
         self._at = clock()
-        self._shut = False
+        self._closed = False
 
     def left(self) -> int:
-        """Return the bytes that may be moved now; 0 while the bucket is empty or overdrawn."""
+        """Return how many bytes can be transferred now, or 0 if the bucket is empty."""
         self._fill()
-        return 0 if self._shut else max(0, int(self._level))
+        return 0 if self._closed else max(0, int(self._level))
 
     def take(self, count: int) -> None:
-        """Take out ``count`` bytes that were moved, even if fewer were left."""
+        """Deduct ``count`` bytes, even if this overdraws the bucket."""
         self._fill()
         self._level -= count
 
     def close(self) -> None:
-        """Make ``left`` return 0 for good, so that all users of this bucket stop."""
-        self._shut = True
+        """Make ``left`` always return 0, which stops all transfers that use this bucket."""
+        self._closed = True
 
     def _fill(self) -> None:
         now = self._clock()

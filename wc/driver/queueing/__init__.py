@@ -1,1 +1,1 @@
-"""Put splits into the queue, including those of hosts that are unreachable. Runs on hosts."""
+"""Enqueue a host's splits, along with any splits adopted from unreachable hosts."""

@@ -1,10 +1,13 @@
-"""Adoption of the origins that are away.
+"""Take over the splits of unreachable hosts.
 
-The first origin that answers adopts each origin whose replica has not answered for ``after``
-seconds. This needs shared files, which any host can read, and the origin's manifest. The manifest
-is on every replica or, if the origin was cut off from the beginning, in the folder of the planned
-job. When the origin comes back, it finds its dots settled. Splits that both hosts have enqueued
-have the same dots, so they count once. With manual repair, a command must allow each adoption.
+When an origin's replica has not responded for ``after`` seconds, the first reachable origin adopts
+its splits. This requires shared input files and a copy of the origin's manifest. The copy normally
+comes from the local replica. If the origin has been unreachable from the start, it comes from the
+plan in the job directory.
+
+When the origin comes back, its dots are already settled. A split that both hosts enqueued has the
+same dot on each, so it is applied only once. In manual-repair jobs, the user must allow each
+adoption by running a command.
 """
 
 from __future__ import annotations
@@ -24,12 +27,12 @@ from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
 
-#: Seconds by which a command may notice sooner than the driver that a replica is gone.
+#: Allow for a command noticing an outage this much earlier than the driver does.
 NOTICE_SECONDS = 5.0
 
 
 class Adoption:
-    """The outboxes of the origins that one host's driver has adopted."""
+    """Manages an outbox for each origin that this driver has adopted."""
 
     def __init__(
         self,
@@ -51,20 +54,20 @@ class Adoption:
         self.outboxes: dict[str, Outbox] = {}
 
     def stop_stream(self) -> None:
-        """Send no more splits of origins whose manifests are not cut (StreamOutbox.finish)."""
+        """Stop sending adopted splits until their manifest is truncated (StreamOutbox.finish)."""
         self._is_stopped = True
         for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
             self.outboxes.pop(origin).close()
 
     def away(self) -> set[str]:
-        """Return the names of the replicas that have not answered for ``after`` seconds."""
+        """Return the names of the replicas that have not responded for ``after`` seconds."""
         return {r.name for r in self._replicas.all if r.unavailable_seconds() > self._after}
 
     def update(self, away: set[str]) -> set[str]:
-        """Adopt the origins that are away, and release those that have returned.
+        """Adopt unreachable origins, and release any that have come back.
 
-        Return the origins that cannot be adopted, because this host's replica lacks their manifest.
-        Raises Unavailable.
+        Returns the origins that cannot be adopted because their manifest is missing from the local
+        replica. Raises Unavailable.
         """
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
         adopted = set(filter(self._is_allowed, adopted))
@@ -74,14 +77,14 @@ class Adoption:
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
 
     def _is_allowed(self, origin: str) -> bool:
-        """Return True if repair is automatic, or was typed during the origin's present absence."""
+        """Return True if repair is automatic, or if the user requested it during this outage."""
         if not self._spec.manual_repair:
             return True
         gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
         return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
     def _is_adopter(self) -> bool:
-        """Return True if files are shared and this host is the first origin that answers."""
+        """Return True if files are shared and this host is the first reachable origin."""
         present = [o for o in self._spec.origins if self._replicas.by_name[o].available()]
         return self._spec.shared and self._own.name == min(present, default="")
 
@@ -112,7 +115,7 @@ class Adoption:
         return True
 
     def _manifest(self, origin: str, revision: int) -> Manifest | None:
-        """Return the origin's manifest if it is later than ``revision``, -1 for none, else None."""
+        """Return the origin's manifest if it is newer than ``revision``. Pass -1 to accept any."""
         copy = self._own.job(self._spec.name).manifest_copy(origin)
         if copy is not None:
             return manifest_file.unpack(copy[1]) if copy[0] > revision else None

@@ -1,8 +1,8 @@
-"""The durable outbox of one origin: it enqueues the splits of a manifest until all are settled.
+"""A durable outbox that keeps enqueuing a manifest's splits until all of them are settled.
 
-The origin's own driver has an outbox. While the origin is away, the driver that adopted it has
-another one, with the same dots, for a queue on its own Redis. Each step compares the replicas and
-does what is missing, so it may be repeated or interrupted.
+Each driver has an outbox for its own splits. A driver that adopts another origin creates a second
+outbox, which sends the same dots to a queue on the local Redis server. Every step checks the
+replicas first, so it is safe to repeat or interrupt.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ from wc.replication.bases.delta_search import search_deltas
 
 log = logging.getLogger(__name__)
 
-#: Maximum number of splits in an enqueue call, and of files in them (a shared split has several);
-#: for backpressure, the maximum number of files in the queue.
+#: The maximum number of splits and files per enqueue call (a shared split contains several files),
+#: and the number of queued files at which backpressure starts.
 ENQUEUE_SPLITS, ENQUEUE_FILES, BACKLOG_FILES = 500, 5_000, 20_000
-#: Maximum number of dots that one call retracts.
+#: Maximum number of dots to retract per call.
 RETRACT_DOTS = 500
 
 
 class Outbox:
-    """Sends the splits of ``origin`` to the queue on the replica ``home``. Raises Unavailable."""
+    """Sends an origin's splits to the queue on the ``home`` replica. May raise Unavailable."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class Outbox:
         self._refused: dict[str, int] = {}  # replica -> splits that it refused to retract last time
 
     def blocked_reason(self) -> str:
-        """Return why splits cannot be retracted yet; "" if nothing blocks them."""
+        """Return the reason why retraction is blocked, or "" if it is not."""
         lost = max(self._refused.values(), default=0)
         return (
             f"{plural(lost, 'compacted split')} from {self.origin} cannot be retracted yet because "
@@ -64,8 +64,10 @@ class Outbox:
         )
 
     def enqueue(self, high: int) -> bool:
-        """Enqueue the splits above the high-water mark, as far as there is room. Return True if all
-        are enqueued; else a later call enqueues the rest."""
+        """Enqueue as many splits above the high-water mark as will fit.
+
+        Returns True if all splits are enqueued, or False if some are left for a later call.
+        """
         if high >= self.manifest.total:
             return True
         queued = self.backlog()
@@ -73,14 +75,14 @@ class Outbox:
             return False
         settled = self._settled_anywhere()
         total = self.manifest.total
-        # Repair copies the dots that some replica has. The last split is always enqueued, so that
-        # the high-water mark shows that all splits are.
+        # Skip dots that repair can copy from a replica. Always enqueue the last split, so that the
+        # high-water mark reaches the end of the manifest.
         missing = (
             (seq, split)
             for seq, split in self.manifest.splits(high + 1, total)
             if seq == total or not bitmap.contains(settled, seq)
         )
-        for splits, files_per_split in _calls(missing):
+        for splits, files_per_split in _batches(missing):
             if queued * files_per_split > BACKLOG_FILES:
                 return False
             queued += len(splits)
@@ -93,25 +95,26 @@ class Outbox:
         return self._queue.backlog(self.origin)
 
     def requeue(self, high: int | None = None) -> None:
-        """Put back lost splits, which are neither queued nor settled on any replica: the first of
-        them, up to the seq ``high`` or to the manifest's end."""
+        """Requeue one batch of lost splits, which are neither queued nor settled on any replica.
+
+        If ``high`` is given, only splits up to that sequence number are considered.
+        """
         sent = bitmap.bits_up_to(self.manifest.total if high is None else high)
         unsettled = bitmap.members(bitmap.difference(sent, self._settled_anywhere()))
         dead = self._home.job(self._job).dead()
         seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
-        splits, _ = next(_calls((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
+        splits, _ = next(_batches((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
         if added := self._queue.requeue(self.origin, splits):
             log.warning(
                 "%s: requeued %s from %s", self._job, plural(added, "lost split"), self.origin
             )
 
     def restore(self) -> None:
-        """Make every queued split claimable that is not leased, whatever another client has done to
-        the queue's consumer group."""
+        """Make all unleased splits claimable again, even if a client changed the consumer group."""
         self._queue.requeue(self.origin, [])
 
     def seal(self) -> None:
-        """Seal the manifest: record its number of splits on all replicas."""
+        """Seal the manifest by recording its final split count on all replicas."""
         manifest, retracted = self.manifest, self.retracted()
         self._replicas.ask_all(
             lambda replica: replica.job(self._job).seal(
@@ -120,7 +123,7 @@ class Outbox:
         )
 
     def figures(self) -> dict[str, Any]:
-        """Return the outbox's figures for a recorder (wc/stream/recorder.py)."""
+        """Return the outbox's metrics for the recorder (wc/stream/recorder.py)."""
         return {
             "due": self.manifest.total,
             "shed": 0,
@@ -129,19 +132,19 @@ class Outbox:
         }
 
     def retracted(self) -> int:
-        """Return the number of splits that the manifest's revision retracts."""
+        """Return the number of retracted splits in the manifest."""
         return len(self.manifest.retracted())
 
     @property
     def has_ended(self) -> bool:
-        """True if this is a stream that watches a folder, and the requested time is over."""
+        """True if this is a stream that watches a directory and its duration has elapsed."""
         return False
 
     def close(self) -> None:
         """Stop sending splits."""
 
     def share(self) -> None:
-        """Copy the manifest to every replica that has none, or an earlier revision."""
+        """Copy the manifest to every replica where it is missing or out of date."""
         revision = self.manifest.revision
         packed = b""
 
@@ -155,7 +158,7 @@ class Outbox:
         self._replicas.ask_all(keep)
 
     def retract(self) -> None:
-        """Retract, on every replica, the dots that the manifest says are retracted."""
+        """Apply the manifest's retractions to every replica."""
         retracted = self.manifest.retracted()
         if not retracted:
             return
@@ -166,9 +169,9 @@ class Outbox:
             lambda replica: replica.job(self._job).dot_sets(self.origin)
         )
         for name, dots in answers.items():
-            lacks = list(bitmap.members(bitmap.difference(marks, dots.retracted)))
-            for start in range(0, len(lacks), RETRACT_DOTS):
-                batch = lacks[start : start + RETRACT_DOTS]
+            missing = list(bitmap.members(bitmap.difference(marks, dots.retracted)))
+            for start in range(0, len(missing), RETRACT_DOTS):
+                batch = missing[start : start + RETRACT_DOTS]
                 self._mark(self._replicas.by_name[name], batch, dots.through)
 
     def _mark(self, replica: Replica, seqs: list[int], through: int) -> None:
@@ -190,8 +193,7 @@ class Outbox:
             self._refused[replica.name] = refused
 
     def _settled_anywhere(self) -> bytes:
-        """Return the dots that need no counting, as a bitmap: applied on some replica, or
-        retracted."""
+        """Return a bitmap of the dots that are retracted or already applied on any replica."""
         answers = self._replicas.ask_all(
             lambda replica: replica.job(self._job).dot_sets(self.origin)
         )
@@ -202,10 +204,10 @@ class Outbox:
         return bitmap.union([*bitmaps, settled])
 
 
-def _calls(
+def _batches(
     splits: Iterable[tuple[int, Split]],
 ) -> Iterator[tuple[list[tuple[int, Split]], int]]:
-    """Yield the splits of each enqueue call, and the largest number of files in one of them."""
+    """Group splits into batches. Yield each batch with its maximum number of files per split."""
     batch: list[tuple[int, Split]] = []
     files = max_files = 0
     for seq, split in splits:

@@ -1,4 +1,4 @@
-"""The outbox of a stream: it enqueues each split when it is due (wc/stream/injector.py)."""
+"""An outbox for streams, which enqueues each split when it is due (wc/stream/injector.py)."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from wc.stream.arrivals import Arrivals
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
 
-#: Seconds between two decisions about the number of workers; the same for closing windows.
+#: How often to adjust the number of workers and to close windows.
 SCALE_SECONDS, WINDOW_SECONDS = 1.0, 0.5
-#: Seconds between two searches for splits that the queue has lost.
+#: How often to check for splits that the queue has lost.
 REQUEUE_SECONDS = 2.0
 
 
 class StreamOutbox(Outbox):
-    """An Outbox that sends splits on a schedule, on the host of ``config``."""
+    """An Outbox that sends splits on a schedule."""
 
     manifest: StreamManifest
 
     def __init__(self, *args: Any, spec: JobSpec, stream: Stream, config: Config) -> None:
         super().__init__(*args)
         is_own = self.origin == config.host
-        #: True if inputs may arrive that the manifest lacks.
+        #: True if new files can still be added to the manifest.
         self._grows = bool(stream.watch) and not self.manifest.revision
         self._arrivals: Arrivals | None = None
         if self._grows and is_own and self.origin == spec.origins[0]:
@@ -46,7 +46,7 @@ class StreamOutbox(Outbox):
             self.manifest,
             stream,
             self._settled_anywhere,
-            # An adopter drops nothing: a split that one driver drops is not counted by any.
+            # Never drop adopted splits, because that would drop them for every driver.
             drops_when_full=stream.policy == "shed" and is_own,
             arrivals=self._arrivals,
             accepts_files=self._grows,
@@ -60,7 +60,7 @@ class StreamOutbox(Outbox):
         self._origins, self._closed_at = spec.origins, 0.0
         self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
-        self._running, self._looked = config.workers_per_host, 0.0
+        self._running, self._scaled_at = config.workers_per_host, 0.0
         self._requeued_at, self._earlier_high = time.monotonic(), 0
 
     def blocked_reason(self) -> str:
@@ -71,24 +71,24 @@ class StreamOutbox(Outbox):
             self.injector.start()
         self._requeue_overdue(high)
         self._close_windows()
-        if self._workers and time.monotonic() - self._looked >= SCALE_SECONDS:
-            self._looked = time.monotonic()
+        if self._workers and time.monotonic() - self._scaled_at >= SCALE_SECONDS:
+            self._scaled_at = time.monotonic()
             limit, (in_flight, _) = self.injector.max_inputs, self.injector.in_flight
             self._running = self._demand.decide(in_flight, limit, self._running)
             self._workers.request_workers(self._running)
-        return self.injector.finished and not self._grows  # a growing manifest is cut first
+        return self.injector.finished and not self._grows  # a growing manifest is not final yet
 
     def _requeue_overdue(self, high: int) -> None:
-        """Put back lost splits while the stream runs: it may never stall, nor empty its queue.
+        """Periodically requeue lost splits, because a stream's queue may never stall or drain.
 
-        Splits that were sent since the last search are left out, as most are still in flight.
+        Splits sent since the previous check are skipped because most of them are still in flight.
         """
         if time.monotonic() - self._requeued_at >= REQUEUE_SECONDS:
             self.requeue(min(self._earlier_high, high, self.manifest.total))
             self._requeued_at, self._earlier_high = time.monotonic(), high
 
     def _close_windows(self) -> None:
-        """Close the windows that are over, of a folder that this host watches."""
+        """Close any elapsed windows if this host is watching the stream's directory."""
         if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
             status = self._home.job(self._job).status(self._origins)
@@ -107,24 +107,25 @@ class StreamOutbox(Outbox):
         return self._grows and self.injector.finished
 
     def finish(self) -> StreamManifest | None:
-        """Stop sending, and return the manifest that the stream ends with; None while another
-        origin may still send. The caller has closed the outboxes that it adopted.
+        """Stop sending and return the final manifest, or None if other hosts may still be sending.
 
-        An adopter sends this origin's splits by the same schedule, and may be ahead. A manifest
-        that ended before such a split would leave counts that belong to no input. So each driver
-        marks on its replica that it has stopped. Once all have, the manifest ends with the last
-        split that any of them has sent.
+        The caller must close its adopted outboxes first.
+
+        Another driver may have adopted this origin and be further along in the schedule. Truncating
+        the manifest too early would leave counts with no matching input. Each driver therefore
+        records on its replica that it has stopped. Once all drivers have stopped, the manifest is
+        truncated after the last split that any of them sent.
         """
-        if self.manifest.revision:  # it was cut before
+        if self.manifest.revision:  # already truncated
             return self.manifest
         self.injector.end()
         if self._arrivals:
             self._arrivals.take_last(self.manifest)
-        if self._grows:  # all inputs that have arrived count, and no adopter knows them
+        if self._grows:  # keep every file that arrived, since no other driver can be ahead
             return self.manifest.truncated(self.manifest.total)
         self._home.job(self._job).note_stopped()
         statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins))
-        if any(status.published for status in statuses.values()):  # all was counted already
+        if any(status.published for status in statuses.values()):  # already fully counted
             return self.manifest
         sending = ", ".join(name for name in self._origins if not _has_stopped(name, statuses))
         if sending:

@@ -16,10 +16,10 @@ from wc.core.config import Config
 
 #: A request in the driver's standard output, which supervisord passes to the scaler.
 TOKEN = "<!--XSUPERVISOR:BEGIN-->workers {}<!--XSUPERVISOR:END-->"  # noqa: S105 - no secret
-#: Seconds until the same request is sent again, well before it expires at the scaler, and until a
-#: different one may be sent.
+#: The delay before repeating a request (well within the scaler's expiry time), and the minimum
+#: delay before changing it.
 REPEAT_SECONDS, CHANGE_SECONDS = 5.0, 1.0
-#: Busy seconds before one worker is added, and idle seconds before one is removed.
+#: How long the workers must be busy before scaling up, or idle before scaling down.
 BUSY_SECONDS, IDLE_SECONDS = 3, 10
 
 
@@ -32,19 +32,19 @@ class WorkerScale:
         self._at = 0.0
 
     def request_workers(self, count: int) -> None:
-        """Request ``count`` workers in all on this host, including the permanent ones."""
+        """Request a total of ``count`` workers on this host, including the permanent workers."""
         now = time.monotonic()
         pause = REPEAT_SECONDS if count == self._last else CHANGE_SECONDS
         if not self._possible or (self._last is not None and now - self._at < pause):
             return
         self._last, self._at = count, now
-        with suppress(OSError):  # a supervisord that was killed reads nothing
-            # One write to standard output, because another stream's thread may write too.
+        with suppress(OSError):  # supervisord may have been killed
+            # Use a single write, because another stream's thread may be writing too.
             os.write(1, TOKEN.format(count).encode())
 
 
 class WorkerDemand:
-    """The number of workers that a stream needs on its host, from ``minimum`` to ``maximum``."""
+    """Decides how many workers a stream needs on this host, between ``minimum`` and ``maximum``."""
 
     def __init__(self, minimum: int, maximum: int) -> None:
         self._minimum, self._maximum = minimum, maximum
@@ -52,12 +52,11 @@ class WorkerDemand:
         self._busy = self._idle = 0
 
     def decide(self, in_flight: int, limit: int, running_now: int) -> int:
-        """Return the number of workers to run. Call this once a second, with the number of inputs
-        in flight, their limit, and the number of workers that run.
+        """Return the number of workers to run. Call this once per second.
 
-        The workers are busy while the inputs in flight exceed half of the limit and the number of
-        workers. They are idle while at least two have nothing to do: then one can be removed, and
-        one is still free.
+        The pool is considered busy when ``in_flight`` exceeds both half of ``limit`` and the number
+        of running workers. It is idle when at least two workers have nothing to do, so that
+        removing one still leaves a spare.
         """
         busy = in_flight > max(limit / 2, running_now)
         idle = in_flight <= running_now - 2

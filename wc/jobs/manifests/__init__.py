@@ -1,1 +1,1 @@
-"""Manifests, the durable lists of a job's splits. Runs on hosts."""
+"""Manifests, which durably record a job's splits on each host."""

@@ -1,13 +1,14 @@
-"""The manifest: the durable list of one origin's splits, on the driver's disk.
+"""The manifest, a durable list of one origin's splits.
 
-An entry is a file, whose splits have consecutive sequence numbers and equal lengths, so they are
-computed and not stored; or several small files that share one split (small_files.py). So
-memory and disk (manifest_file.py) grow with the number of files, not of splits. Sequence
-numbers are dense, 1..n. The manifest is complete and fsynced before the first split is enqueued.
+Each entry is either a single file or a group of small files that share a split (small_files.py). A
+file's splits have a fixed size and consecutive sequence numbers, so they are computed rather than
+stored. Memory and disk use therefore depend on the number of files, not the number of splits.
+Sequence numbers run from 1 to n without gaps. The whole manifest is fsynced (manifest_file.py)
+before the first split is enqueued.
 
-A revision retracts files that changed or were deleted, and appends new ones, so a sequence number
-always means the same split. A shared split is retracted as a whole; those of its files that still
-count are appended again.
+A revision retracts changed or deleted files and appends new files, so a sequence number always
+refers to the same split. A shared split is retracted as a whole, and its unaffected files are
+appended again.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from wc.jobs.manifests.splits import Compression, FileSplit, SharedFile, SharedS
 
 
 class ManifestError(Exception):
-    """A manifest is damaged. The message names it and says what to do."""
+    """A manifest is corrupt, too large or in an unsupported format."""
 
 
 class InputFile(NamedTuple):
-    """An input file. Size in bytes, mtime in nanoseconds; ``whole`` if it must not be cut."""
+    """An input file and its metadata. ``whole`` is True if it cannot be divided into splits."""
 
     path: str
     size: int
@@ -34,14 +35,14 @@ class InputFile(NamedTuple):
     retracted: bool = False
 
 
-#: A file, or several that share a split: these are uncompressed, and all or none are retracted.
+#: A single file, or a group of uncompressed files that share a split and are retracted together.
 Entry = InputFile | tuple[InputFile, ...]
 
 
 class Manifest:
-    """An origin's entries in order, and their splits: a file is cut every ``split_bytes`` bytes.
+    """An origin's ordered list of files, divided into splits of ``split_bytes`` bytes.
 
-    ``total`` is the number of splits, ``total_bytes`` the bytes of files that are not retracted.
+    ``total`` is the number of splits. ``total_bytes`` is the input size, excluding retracted files.
     """
 
     def __init__(self, split_bytes: int, entries: Iterable[Entry], revision: int = 0) -> None:
@@ -66,22 +67,22 @@ class Manifest:
 
     @property
     def files(self) -> int:
-        """Number of files that are not retracted; of a stream, number of inputs."""
+        """The number of files that are not retracted or, for a stream, the number of inputs."""
         return len(self.live)
 
     def inputs_until(self, seq: int) -> int:
-        """Return the number of inputs in splits 1..seq: a stream's files, else the splits."""
+        """Return the number of inputs in splits 1..seq. Only streams count individual files."""
         return seq
 
     def retracted(self) -> list[int]:
-        """Return the sequence numbers of retracted splits, ascending."""
+        """Return the sequence numbers of the retracted splits in ascending order."""
         return self._retracted
 
     def revise(self, revision: int, retract: Iterable[str], added: Iterable[Entry]) -> Manifest:
-        """Return the next revision: live files at these paths retracted, and ``added`` appended.
+        """Return a new revision that retracts the paths in ``retract`` and appends ``added``.
 
-        Live files that share a split with a retracted one are appended again, before ``added``.
-        Raises ValueError for a path that is not live.
+        Files that share a split with a retracted file are appended again, before ``added``. Raises
+        ValueError if a path is unknown or already retracted.
         """
         names = set(retract)
         if unknown := names - {file.path for file in self.live}:
@@ -100,13 +101,13 @@ class Manifest:
         return Manifest(self.split_bytes, [*entries, *recounted, *added], revision)
 
     def recounted(self, retract: Iterable[str]) -> list[InputFile]:
-        """Return the live files that ``revise`` would append again."""
+        """Return the files that need recounting because they share a split with ``retract``."""
         names = set(retract)
         revised = (entry for entry in self.entries if _has_live(entry, names))
         return [file for entry in revised for file in files_of(entry) if file.path not in names]
 
     def cut_files(self) -> Iterator[tuple[InputFile, range]]:
-        """Yield the files of more than one split that are not retracted, each with its splits."""
+        """Yield each live file that spans multiple splits, along with their sequence numbers."""
         ends = [*self._first[1:], self.total + 1]
         for entry, first, end in zip(self.entries, self._first, ends, strict=False):
             if end - first > 1 and isinstance(entry, InputFile) and not entry.retracted:
@@ -118,7 +119,7 @@ class Manifest:
         return -(-entry.size // self.split_bytes)
 
     def split(self, seq: int) -> Split:
-        """Return the split with sequence number ``seq``, 1..total."""
+        """Return the split with the given 1-based sequence number."""
         if not 1 <= seq <= self.total:
             raise IndexError(f"The split number must be between 1 and {self.total}, got {seq}.")
         return self._split(bisect_right(self._first, seq) - 1, seq)
@@ -144,12 +145,12 @@ class Manifest:
 
 
 def files_of(entry: Entry) -> tuple[InputFile, ...]:
-    """Return an entry's files: one, or those that share a split."""
+    """Return an entry's files as a tuple."""
     return (entry,) if isinstance(entry, InputFile) else entry
 
 
 def entry_of(files: Sequence[InputFile]) -> Entry:
-    """Return the entry of a file, or of several that share a split."""
+    """Create a manifest entry from one or more files."""
     return files[0] if len(files) == 1 else tuple(files)
 
 

@@ -1,8 +1,8 @@
-"""A manifest as a file on its driver's disk, and as the copies that replicas keep.
+"""Serialize manifests for storage on disk and on replicas.
 
-Each entry (manifest.py) is a line. The last line seals the file, so that damage is noticed.
-In a stream's manifest (stream_manifest.py) each input is a line; the first line has the
-schedule, from which the splits follow.
+The format is JSON lines, with a header followed by one line per entry (manifest.py). The last line
+is a seal that records the split count, so that corruption can be detected. For a stream
+(stream_manifest.py), the header contains the schedule and there is one line per input.
 """
 
 from __future__ import annotations
@@ -22,13 +22,16 @@ from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 
-#: Version 2 adds shared splits, version 3 streams. A manifest gets the lowest version that fits.
+#: Version 2 adds shared splits and version 3 adds streams. The lowest possible version is written.
 VERSIONS = (1, 2, 3)
 
 
 def _row(entry: Entry) -> list[Any]:
-    """Return an entry's line: [path, size, mtime, compression, whole], or [[[path, size, mtime],
-    ...]] for files that share a split; true is appended once it is retracted."""
+    """Convert a manifest entry to a JSON row.
+
+    The row is [path, size, mtime, compression, whole] for a single file, or [[[path, size, mtime],
+    ...]] for a shared split. Retracted entries have an extra `true` at the end.
+    """
     row = [*entry[:-1]] if isinstance(entry, InputFile) else [[file[:3] for file in entry]]
     return [*row, True] if is_retracted(entry) else row
 
@@ -41,7 +44,7 @@ def _entry(row: list[Any]) -> Entry:
 
 
 def _rows(manifest: Manifest) -> list[Any]:
-    """Return all lines but the last."""
+    """Return the header and entry rows, without the seal."""
     if isinstance(manifest, StreamManifest):
         stream = {
             "schedule": msgspec.to_builtins(manifest.schedule),
@@ -62,7 +65,8 @@ def _rows(manifest: Manifest) -> list[Any]:
 
 def _text(manifest: Manifest) -> bytes:
     rows = [*_rows(manifest), {"sealed": manifest.total}]
-    return "".join(json.dumps(row) + "\n" for row in rows).encode()  # ASCII: all else is escaped
+    # json.dumps produces pure ASCII
+    return "".join(json.dumps(row) + "\n" for row in rows).encode()
 
 
 def _stream(head: dict[str, Any], rows: list[Any], total: int) -> Manifest:
@@ -81,7 +85,7 @@ def _stream(head: dict[str, Any], rows: list[Any], total: int) -> Manifest:
 
 def _parse(text: bytes, where: str) -> Manifest:
     try:
-        # All lines at once, as no string in JSON contains a newline.
+        # Parse all lines in one call. This is safe because JSON strings escape their newlines.
         rows = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
         head, seal = rows[0], rows.pop()
         if head["version"] not in VERSIONS:
@@ -107,12 +111,12 @@ def _corrupt(where: str, error: Exception) -> ManifestError:
 
 
 def pack(manifest: Manifest) -> bytes:
-    """Pack a manifest as replicas store its copy: the file's text, compressed by zlib."""
+    """Serialize and compress a manifest for storage on a replica."""
     return zlib.compress(_text(manifest), 6)
 
 
 def unpack(packed: bytes) -> Manifest:
-    """Return the manifest that ``pack`` has packed. Raises ManifestError."""
+    """Decompress and parse the output of ``pack``. Raises ManifestError."""
     try:
         text = zlib.decompress(packed)
     except zlib.error as error:
@@ -121,8 +125,7 @@ def unpack(packed: bytes) -> Manifest:
 
 
 def write(path: Path, manifest: Manifest) -> None:
-    """Replace a manifest's file durably (atomic_file.py). Raises ManifestError if replicas
-    could not store its copy."""
+    """Write a manifest atomically. Raises ManifestError if it is too large to store in Redis."""
     text = _text(manifest)
     if len(text) > LARGEST_VALUE and len(pack(manifest)) > LARGEST_VALUE:
         raise ManifestError(
@@ -139,7 +142,7 @@ def read(path: Path) -> Manifest:
 
 
 def revision(path: Path) -> int:
-    """Read the revision of a manifest file from its first line. Raises as ``read`` does."""
+    """Read just the revision number from a manifest. Raises the same errors as ``read``."""
     with path.open(encoding="utf-8") as lines:
         try:
             return int(json.loads(next(lines)).get("revision", 0))

@@ -1,8 +1,8 @@
-"""A stream's schedule: the times at which inputs are due, however slow the system is.
+"""A stream's schedule, which sets when inputs are due regardless of how fast they are counted.
 
-Time has ticks of TICK seconds. All inputs of a tick are due at its beginning, so they can be sent
-together. The schedule is a pure function of its options: every host computes the same one, and
-continues it after a restart.
+Time is divided into ticks. All inputs in a tick are due at its start, so they can be sent together.
+The schedule is deterministic, so every host computes the same one and can resume it after a
+restart.
 """
 
 from __future__ import annotations
@@ -14,18 +14,20 @@ from itertools import count
 
 import msgspec
 
-#: Seconds.
+#: The length of a tick in seconds.
 TICK = 0.02
 
 
 class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Inputs due over time, of all origins together.
+    """The timing of a stream's inputs across all origins.
 
-    ``begins``: seconds since the epoch. ``seconds``: duration; 0: until each input was sent.
-    ``rate``: inputs per second; it changes linearly to ``ramp_rate`` within ``ramp_seconds``, if
-    these are not 0. ``batch``: inputs that are due together, at the same mean rate. ``poisson``:
-    batches are due at random, independent times, which ``seed`` determines. ``loop``: the first
-    input follows the last; else the stream ends once each was sent, if not sooner.
+    - ``begins``: the start time, as a Unix timestamp.
+    - ``seconds``: the duration, or 0 to run until every input has been sent.
+    - ``rate``: the number of inputs per second.
+    - ``ramp_rate``, ``ramp_seconds``: an optional linear ramp to a different rate.
+    - ``batch``: how many inputs are due at once. This does not affect the average rate.
+    - ``poisson``: whether batches arrive as a Poisson process, seeded with ``seed``.
+    - ``loop``: whether to start over after the last input instead of stopping.
     """
 
     begins: float
@@ -39,7 +41,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     loop: bool = False
 
     def expected(self, seconds: float) -> float:
-        """Return the number of inputs due in the first ``seconds``: the integral of the rate."""
+        """Return the expected number of inputs in the first ``seconds`` by integrating the rate."""
         ramp = min(seconds, self.ramp_seconds)
         if not ramp:
             return self.rate * seconds
@@ -48,7 +50,7 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def batches(self) -> Iterator[int]:
         """Yield the number of batches due by the end of each tick."""
-        rng = random.Random(self.seed)  # noqa: S311 - repeatable, not secret
+        rng = random.Random(self.seed)  # noqa: S311 - not used for security
         due, arrival = 0, rng.expovariate(1.0)
         end = self.seconds or math.inf
         for tick in count(1):
@@ -56,15 +58,17 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 return
             expected = self.expected(min(end, tick * TICK)) / self.batch
             if not self.poisson:
-                due = math.ceil(expected - 1e-9)  # the first one is due at once
+                due = math.ceil(expected - 1e-9)  # the first batch is due immediately
             while self.poisson and arrival <= expected:
                 due += 1
                 arrival += rng.expovariate(1.0)
             yield due
 
     def due(self, index: int, of: int) -> Iterator[tuple[int, int]]:
-        """Yield (tick, inputs due) for origin number ``index`` of ``of``, which take the batches in
-        turn. Ticks without inputs are left out."""
+        """Yield (tick, number of inputs due) for the origin at ``index``, skipping empty ticks.
+
+        Batches are assigned to origins round-robin, and ``of`` is the number of origins.
+        """
         before = 0
         for tick, batches in enumerate(self.batches()):
             own = max(0, batches - index + of - 1) // of

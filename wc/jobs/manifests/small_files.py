@@ -1,8 +1,8 @@
-"""Grouping small files into shared splits. Pure.
+"""Group small files into shared splits.
 
-A split costs its queue and each replica about as much as counting some kilobytes, so several small
-files share one. The manifest stores the grouping: a later change of this rule does not change
-existing splits.
+Queuing and replicating a split costs about as much as counting a few kilobytes of text, so it pays
+to combine small files. The grouping is stored in the manifest, so changing these rules does not
+affect existing jobs.
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ from collections.abc import Iterable
 
 from wc.jobs.manifests.manifest import Entry, InputFile, entry_of
 
-#: Maximum size of a shared split, in bytes; a smaller split size lowers it.
+#: Maximum size of a shared split, unless the job's split size is smaller.
 SHARED_BYTES = 256 * 1024
 
 
 def group_small_files(
     files: Iterable[InputFile], max_files: int, split_bytes: int, shared_bytes: int = SHARED_BYTES
 ) -> list[Entry]:
-    """Return the files as manifest entries, in order; up to ``max_files`` small files share one.
+    """Build manifest entries, grouping small files up to ``max_files`` and ``shared_bytes``.
 
-    A file that must be read whole, begins with a byte order mark, is larger than a shared split, or
-    is named by a URL is an entry by itself; the small files around it may still share one. With
-    ``max_files`` 1 every file is. A shared split has at most ``shared_bytes``.
+    A file gets its own entry if it is too large, is remote, must be read whole or starts with a
+    byte order mark. The small files on either side of it can still be grouped together. Set
+    ``max_files`` to 1 to disable grouping.
     """
     limit = min(shared_bytes, split_bytes)
     entries: list[Entry] = []

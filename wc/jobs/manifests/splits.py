@@ -1,7 +1,7 @@
-"""A split: a byte range of one file, or several small files whole.
+"""Splits, the units of work. A split is a byte range in one file, or a group of small files.
 
-It is enqueued as one of two JSON lists. Both have the split's length in bytes in third place, where
-the Redis functions read it.
+Both kinds are enqueued as JSON lists. The third element is always the length in bytes, because the
+Redis functions rely on that position.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from typing import ClassVar, Literal, NamedTuple
 
 from wc.core.files.printable import printable
 
-#: "mark": uncompressed text after a byte order mark. "records": whole records of an uncompressed
-#: CSV file, whose header is read before them.
+#: "mark" is uncompressed text with a byte order mark. "records" is a batch of records from an
+#: uncompressed CSV file, which is read with the file's header prepended.
 Compression = Literal["none", "gzip", "bzip2", "xz", "zstd", "mark", "records"]
 
 
 @dataclass(frozen=True)
 class FileSplit:
-    """A byte range of a file, with the size (bytes) and mtime (ns) that the manifest has for it.
+    """A byte range in a file, along with the file's expected size and mtime.
 
-    In a compressed file, offset, length and size count compressed bytes.
+    For compressed files, the offset, length and size refer to the compressed data.
     """
 
     path: str
@@ -41,7 +41,7 @@ class FileSplit:
 
 
 class SharedFile(NamedTuple):
-    """One of the files that share a split, read whole and not compressed."""
+    """A small, uncompressed file that is part of a shared split."""
 
     path: str
     size: int
@@ -56,7 +56,7 @@ class SharedSplit:
 
     @property
     def length(self) -> int:
-        """Size of all files together, in bytes."""
+        """The combined size of the files in bytes."""
         return sum(file.size for file in self.files)
 
     def to_json(self) -> str:
@@ -76,7 +76,7 @@ Split = FileSplit | SharedSplit
 
 
 def split_from_json(text: str | bytes) -> Split:
-    """Parse a split from the JSON of ``to_json``."""
+    """Parse a split that was serialized with ``to_json``."""
     values = json.loads(text)
     if isinstance(values[0], str):
         return FileSplit(*values)

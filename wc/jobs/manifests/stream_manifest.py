@@ -1,8 +1,8 @@
-"""A stream's manifest: an origin's inputs, and the schedule by which they become splits.
+"""A stream's manifest, which combines an origin's inputs with a schedule.
 
-The two determine each split's inputs and due time. So nothing grows while a stream runs, and a
-driver that restarts, or adopts the origin, computes the same splits. Small files that are due in
-the same tick share a split.
+Together they determine the contents and due time of every split. The manifest therefore does not
+grow as splits are sent, and a driver computes the same splits after a restart or adoption. Small
+files that are due in the same tick share a split.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ from wc.jobs.manifests.schedule import TICK, Schedule
 from wc.jobs.manifests.small_files import SHARED_BYTES
 from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
 
-#: Maximum number of files in a shared split: most files that are due together fit into one.
+#: Maximum number of files in a shared split. This is usually enough for a whole tick.
 SHARED_FILES = 256
 
 
 class StreamManifest(Manifest):
-    """The manifest of origin ``index`` of ``of``. Each input counts whole, as often as it is due.
+    """One origin's manifest for a stream. An input is counted in full each time it is due.
 
-    ``total``: number of splits of a stream that was ended early.
+    ``index`` is the origin's position, and ``of`` is the number of origins. ``total`` limits the
+    number of splits if the stream was stopped early.
     """
 
     def __init__(
@@ -40,15 +41,15 @@ class StreamManifest(Manifest):
     ) -> None:
         super().__init__(1, (), revision)
         self.schedule, self.inputs, self.index, self.of = schedule, list(inputs), index, of
-        #: For a watched folder: each input's arrival, seconds after the schedule began; and each
-        #: file's latest split.
+        #: When watching a directory, each input's arrival time (in seconds from the start of the
+        #: schedule) and the latest split for each path.
         self.arrivals: list[float] = []
         self._latest: dict[str, int] = {}
-        #: Splits of files that were renamed, and so count under another name.
+        #: Splits whose files were renamed and are now counted under the new name.
         self.renamed: list[int] = []
-        #: Due time of each split, seconds after the schedule began.
+        #: Each split's due time, in seconds from the start of the schedule.
         self.due = array("d")
-        # Running totals of inputs and bytes: before each split, and at last of all splits.
+        # Cumulative input and byte counts. Element n covers the first n splits.
         self._inputs, self._bytes = array("Q", [0]), array("Q", [0])
         self._plan()
         self.total = len(self.due) if total is None else min(total, len(self.due))
@@ -65,8 +66,8 @@ class StreamManifest(Manifest):
             begin = end
 
     def _add(self, inputs: Iterable[FileSplit], due: float) -> None:
-        """Append the splits of inputs that are due together."""
-        joins = size = 0  # files and bytes of the last split, if more may join it
+        """Append splits for a group of inputs that are due at the same time."""
+        joins = size = 0  # file count and size of the split being filled
         for file in inputs:
             alone = file.compression != "none" or file.length < file.size
             if not alone and 0 < joins < SHARED_FILES and size + file.length <= SHARED_BYTES:
@@ -80,8 +81,10 @@ class StreamManifest(Manifest):
                 self._bytes.append(self._bytes[-1] + file.length)
 
     def append(self, file: FileSplit, due: float) -> None:
-        """Add a file that arrived ``due`` seconds after the schedule began, as a split of its own.
-        An earlier version of the file is retracted."""
+        """Add a split for a newly arrived file, and retract any previous version of the file.
+
+        ``due`` is the arrival time, in seconds from the start of the schedule.
+        """
         if (earlier := self._latest.get(file.path)) is not None:
             insort(self._retracted, earlier)
         self.inputs.append(file)
@@ -91,16 +94,16 @@ class StreamManifest(Manifest):
         self.total_bytes = self._bytes[self.total]
 
     def latest(self, path: str) -> int:
-        """Return the split of the latest version of a file that has arrived; 0 without one."""
+        """Return the split number for the latest version of a file, or 0 if there is none."""
         return self._latest.get(path, 0)
 
     def contains(self, file: FileSplit) -> bool:
-        """Return True if this version of a file is the latest that has arrived."""
+        """Return True if ``file`` matches the latest recorded version of its path."""
         seq = self.latest(file.path)
         return seq > 0 and self.inputs[seq - 1] == file
 
     def retract_renamed(self, seq: int) -> None:
-        """Retract the split of a file that has another name now, unless a later version has."""
+        """Retract a renamed file's split, unless a newer version has already replaced it."""
         self.renamed.append(seq)
         path = self.inputs[seq - 1].path
         if self.latest(path) == seq:
@@ -120,7 +123,7 @@ class StreamManifest(Manifest):
 
     @property
     def unsent(self) -> int:
-        """Number of inputs that the stream ended before; 0 if it repeats them."""
+        """The number of inputs still unsent when the stream ends. Always 0 for a looping stream."""
         return 0 if self.schedule.loop else max(0, len(self.inputs) - self.files)
 
     def inputs_until(self, seq: int) -> int:
@@ -131,15 +134,15 @@ class StreamManifest(Manifest):
         return self._bytes[seq]
 
     def due_before(self, seconds: float) -> int:
-        """Return the last split due in the first ``seconds`` of the schedule; 0 if none is."""
+        """Return the last split due in the first ``seconds`` of the schedule, or 0 if none is."""
         return min(self.total, bisect_left(self.due, seconds - TICK / 2))
 
     def due_until(self, now: float) -> int:
-        """Return the last split due by ``now``, seconds since the epoch; 0 if none is."""
+        """Return the last split due by the Unix time ``now``, or 0 if none is."""
         return min(self.total, bisect_right(self.due, now - self.schedule.begins))
 
     def due_at(self, seq: int) -> float:
-        """Return a split's due time, seconds since the epoch."""
+        """Return a split's due time as a Unix timestamp."""
         return self.schedule.begins + self.due[seq - 1]
 
     def _inputs_of(self, seq: int) -> list[FileSplit]:
@@ -159,8 +162,8 @@ class StreamManifest(Manifest):
             yield seq, self.split(seq)
 
     def counted(self, without: bytes) -> Counter[FileSplit]:
-        """Return how often each input counts. ``without``: bitmap of splits that do not count."""
-        times: Counter[int] = Counter()  # by the input's index
+        """Return how many times each input occurs, excluding splits in the bitmap ``without``."""
+        times: Counter[int] = Counter()  # keyed by input index
         for seq in range(1, self.total + 1):
             if not bitmap.contains(without, seq):
                 times.update(i % len(self.inputs) for i in range(*self._inputs[seq - 1 : seq + 1]))
