@@ -1,8 +1,9 @@
-"""CPU limits by control groups, for cgroup v1 and v2, with or without systemd; else by signals.
+"""Limit CPU usage with cgroup v1 or v2, with or without systemd, falling back to signals.
 
-This package runs on hosts, and needs only the standard library.
+This package runs on hosts and needs only the standard library.
 
-A group CLUSTER/HOST/PROGRAM is below `faultline-CLUSTER`, which marks it as ours. A limit belongs
-to the group and not to a process, so it outlives restarts. `python -m cgroups exec` puts a program
-into its group before the program's first instruction, at every start by a supervisor.
+Groups are named CLUSTER/HOST/PROGRAM and live under `faultline-CLUSTER`, which marks them as ours.
+A limit applies to a group rather than a process, so it survives restarts. The supervisor starts
+each program through `python -m cgroups exec`, which joins the group before any of the program's
+code runs.
 """

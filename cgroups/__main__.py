@@ -72,7 +72,10 @@ def manage(verb: str, group: str, rest: list[str]) -> int:
 
 
 def percent(text: str) -> float | None:
-    """Parse a limit: `max` (None), or percent of one core. Raises ValueError with the range."""
+    """Parse a limit as a percentage of one core, returning None for `max`.
+
+    Raises ValueError if the limit is out of range.
+    """
     if text == NO_LIMIT:
         return None
     maximum = 100 * (os.cpu_count() or 1)

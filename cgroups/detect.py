@@ -1,4 +1,4 @@
-"""Detection of the kind of groups that this machine lets us limit."""
+"""Detect which CPU limiting mechanism is available on this machine."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ MOUNTS = Path("/proc/self/mounts")
 
 
 def hierarchy(mounts: Path = MOUNTS) -> Hierarchy:
-    """Return the cgroup hierarchy with the cpu controller: v1 on hybrid machines.
+    """Return the cgroup hierarchy that has the cpu controller (v1 on hybrid systems).
 
-    Without a writable one, as in many containers, return groups that are limited by signals.
+    If no hierarchy is writable, as in many containers, fall back to throttling with signals.
     """
     rows = [line.split() for line in os.fsdecode(mounts.read_bytes()).splitlines()]
     for _device, folder, kind, options, *_ in rows:
         if kind == "cgroup" and "cpu" in options.split(",") and os.access(folder, os.W_OK):
-            from cgroups.v1 import V1  # noqa: PLC0415 - a worker's start imports one kind only
+            from cgroups.v1 import V1  # noqa: PLC0415 - keeps worker startup fast
 
             return V1(Path(folder))
     from cgroups.v2 import V2, can_limit  # noqa: PLC0415

@@ -1,7 +1,7 @@
-"""Start a program inside its own group, as an unprivileged user.
+"""Start a program in its own cgroup as an unprivileged user.
 
-It runs at every start of a worker, so it imports little. If the program cannot enter its group, it
-is started all the same: a job must not depend on that.
+This runs every time a worker starts, so it keeps its imports to a minimum. The program starts even
+if it cannot join the cgroup, because jobs must not depend on cgroups.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from typing import NoReturn
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 
-#: A worker's claim to busy cores, in percent of that of its host's Redis and driver. Workers would
-#: otherwise make deltas faster than the driver folds them, and these would fill the memory.
+#: A worker's CPU weight, as a percentage of the weight of Redis and the driver. With equal weights,
+#: workers would produce deltas faster than the driver can fold them, and memory would fill up.
 WORKER_WEIGHT = 20
 
 
 def enter(group: str) -> bool:
-    """Put this process into the group; False, with a message on standard error, if that fails."""
+    """Move this process into a cgroup. On failure, print a warning and return False."""
     try:
         hierarchy().enter(group, os.getpid())
     except (GroupError, OSError) as error:
@@ -38,12 +38,12 @@ def enter(group: str) -> bool:
 
 
 def drop_root(user: str) -> None:
-    """Change this process to the user, for good.
+    """Permanently switch this process to the given user.
 
-    Raises KeyError for an unknown user, PermissionError without root.
+    Raises KeyError if the user does not exist, or PermissionError if not running as root.
     """
     entry = pwd.getpwnam(user)
-    if entry.pw_uid == os.getuid():  # root where it is the only user may not change its groups
+    if entry.pw_uid == os.getuid():  # in a single-user namespace, root cannot set groups
         return
     os.initgroups(user, entry.pw_gid)
     os.setgid(entry.pw_gid)
@@ -51,7 +51,7 @@ def drop_root(user: str) -> None:
 
 
 def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
-    """Enter the group, become the user, and replace this process by the command."""
+    """Join the cgroup, switch to the user, and exec the command."""
     enter(group)
     if user is not None:
         drop_root(user)

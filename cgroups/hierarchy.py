@@ -1,7 +1,7 @@
-"""The common part of all kinds of groups: names, membership, removal.
+"""The base class for cgroup backends, which handles naming, membership and removal.
 
-The few calls that change files (`_put`, `_mkdir`, `_rmdir`) are methods, so that a test can enforce
-the kernel's rules in them.
+All file system changes go through `_put`, `_mkdir` and `_rmdir`, so that tests can override them to
+simulate the kernel's rules.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from abc import ABC, abstractmethod
 from pathlib import Path
 
 PERIOD_US = 100_000  # microseconds, the kernel's default
-LEAST_QUOTA_US = 1_000  # the kernel refuses less
-TICK_US = 4_000  # most kernels charge CPU time this often; shorter periods give less than the limit
+MIN_QUOTA_US = 1_000  # the smallest quota that the kernel accepts
+TICK_US = 4_000  # the usual CPU accounting interval; shorter periods undershoot the limit
 NAME = re.compile(r"[a-z0-9][a-z0-9_.-]*(/[a-z0-9][a-z0-9_.-]*)*")
-LEAVE_SECONDS = 10.0  # longest wait for a killed process to leave its group
+LEAVE_SECONDS = 10.0  # how long to wait for a killed process to leave its group
 POLL_SECONDS = 0.02
 
 
 class GroupError(Exception):
-    """An operation on a group was refused; the message names it."""
+    """A cgroup operation failed."""
 
 
 class Hierarchy(ABC):
-    """The tree of groups below `root`. `version` is that of cgroups, 0 without them."""
+    """A tree of groups under `root`. `version` is the cgroup version, or 0 without cgroups."""
 
     version = 0
 
@@ -36,7 +36,7 @@ class Hierarchy(ABC):
         self.root = root
 
     def create(self, group: str) -> Path:
-        """Create the group, unless it exists, so that it can have a limit. Raises GroupError."""
+        """Create the group if it does not exist, and return its path. Raises GroupError."""
         path = self.path(group)
         for folder in reversed([path, *path.parents]):
             if folder.is_relative_to(self.root) and not folder.exists():
@@ -45,24 +45,24 @@ class Hierarchy(ABC):
 
     @abstractmethod
     def limit(self, group: str) -> float | None:
-        """Return the limit in percent of one core; None without a limit, or without the group."""
+        """Return the limit as a percentage of one core, or None if no limit is set."""
 
     @abstractmethod
     def set_limit(self, group: str, percent: float | None) -> None:
-        """Limit the group to `percent` of one core; None removes the limit.
+        """Limit the group to `percent` of one core, or remove the limit if `percent` is None.
 
-        Creates a missing group. Raises GroupError.
+        The group is created if necessary. Raises GroupError on failure.
         """
 
     def set_weight(self, group: str, percent: int) -> None:  # noqa: B027 - only cgroups have weights
-        """Give the group ``percent`` of its siblings' claim to busy cores. Raises GroupError."""
+        """Set the group's CPU weight as a percentage of the default. Raises GroupError."""
 
     def base(self, cluster: str) -> Path:
-        """Return the folder of the group above all groups of a cluster."""
+        """Return the directory of the cluster's top-level group."""
         return self.root / f"faultline-{cluster}"
 
     def path(self, group: str) -> Path:
-        """Return the group's folder. Raises GroupError for a name that could leave the tree."""
+        """Return the group's directory. Raises GroupError if the name could escape the tree."""
         if not NAME.fullmatch(group):
             raise GroupError(
                 f"Invalid group name {group!r}. Use lowercase letters, digits, '_', '.' and '-',"
@@ -72,25 +72,26 @@ class Hierarchy(ABC):
         return self.base(cluster) / rest if rest else self.base(cluster)
 
     def enter(self, group: str, pid: int) -> None:
-        """Put a process into the group, and so its later children.
+        """Move a process into the group. Any children that it forks later inherit the group.
 
-        Creates a missing group. Raises GroupError.
+        The group is created if necessary. Raises GroupError on failure.
         """
         self._write(self.create(group) / "cgroup.procs", str(pid))
 
     def pids(self, group: str) -> list[int]:
-        """Return the ids of the processes in the group; [] without the group."""
+        """Return the PIDs in the group, or an empty list if the group does not exist."""
         return self._pids(self.path(group))
 
     def throttled(self, group: str) -> int:
-        """Return the number of periods in which the group used up its quota since its creation."""
+        """Return the total number of periods in which the group was throttled."""
         rows = (line.split() for line in self._read(self.path(group) / "cpu.stat").splitlines())
         return next((int(row[1]) for row in rows if row[0] == "nr_throttled"), 0)
 
     def remove(self, group: str) -> list[Path]:
-        """Remove the group and all groups below it, leaves first; then the base, if it is empty.
+        """Remove a group recursively, and return the directories that were removed.
 
-        Returns the removed folders. Raises GroupError when a process stays in one of them.
+        The cluster's top-level group is also removed if it ends up empty. Raises GroupError if a
+        group still contains a process.
         """
         top = self.path(group)
         removed = [path for path in self._below(top) if self._remove(path, LEAVE_SECONDS)]
@@ -100,9 +101,10 @@ class Hierarchy(ABC):
         return removed
 
     def self_test(self, cluster: str) -> None:
-        """Test a CPU limit on a child process in a temporary group, and remove the group.
+        """Check that CPU limits can be set, using a child process in a temporary group.
 
-        ``cluster`` must name no real cluster. Raises GroupError where workers could not be limited.
+        ``cluster`` must not be the name of a real cluster, because its groups are removed
+        afterwards. Raises GroupError if limits cannot be set.
         """
         group = f"{cluster}/rehearsal"
         child = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
@@ -158,7 +160,7 @@ class Hierarchy(ABC):
             raise GroupError(f"Cannot create {path}: {error.strerror}") from error
 
     def _write(self, path: Path, text: str) -> None:
-        """Write the text in one call, as the kernel demands. Raises GroupError."""
+        """Write to a control file in one system call, as the kernel requires. Raises GroupError."""
         try:
             self._put(path, text)
         except OSError as error:
@@ -179,16 +181,17 @@ class Hierarchy(ABC):
 
 
 def period_us(percent: float) -> int:
-    """Return the shortest period, in whole milliseconds, that the kernel allows for a limit.
+    """Return the shortest usable period for a limit, rounded up to a whole millisecond.
 
-    Work that fits into one quota is not slowed at all, and a split may take only milliseconds. A
-    limit of a core or more slows no single thread, and keeps the default.
+    A short period matters because a split may take only milliseconds, and work that fits within one
+    quota is never throttled. Limits of a full core or more cannot slow down a single thread, so
+    they use the default period.
     """
-    return PERIOD_US if percent >= 100 else max(TICK_US, LEAST_QUOTA_US * math.ceil(100 / percent))
+    return PERIOD_US if percent >= 100 else max(TICK_US, MIN_QUOTA_US * math.ceil(100 / percent))
 
 
 def quota_us(percent: float) -> int:
-    """Return the microseconds of CPU time in each period that are `percent` of one core."""
+    """Convert a percentage of one core to a quota in microseconds per period."""
     return round(percent * period_us(percent) / 100)
 
 

@@ -1,7 +1,7 @@
-"""The processes of a group that is a plain folder.
+"""Track group membership in a plain directory when cgroups are unavailable.
 
-Each process is an empty file PID-START. Children enter the group of their parent, and stay when it
-ends.
+Each member is an empty file named PID-START. Child processes join their parent's group and remain
+in it after the parent exits.
 """
 
 import os
@@ -17,7 +17,7 @@ def file_name(process: Process) -> str:
 
 
 def members(group: Path) -> list[Process]:
-    """Return the group's processes, after their new children entered; [] without the group."""
+    """Add any new child processes to the group, and return all of its members."""
     try:
         names = [name for name in os.listdir(group) if name[0].isdigit()]
     except FileNotFoundError:
@@ -38,14 +38,14 @@ def members(group: Path) -> list[Process]:
 
 
 def cpu_ns(group: list[Process]) -> int:
-    """Return the CPU time of the processes and of their children that have ended."""
+    """Return the total CPU time used by these processes and their exited children."""
     return sum(processes.cpu_ns(process.pid) + process.waited_ns for process in group)
 
 
 def resume(process: Process) -> None:
-    """Continue a process that we have stopped, unless somebody else has stopped it too.
+    """Resume a process that we stopped, unless something else has also stopped it.
 
-    The kernel keeps a second SIGSTOP pending until the process is continued.
+    We can tell because the kernel keeps a second SIGSTOP pending until the process resumes.
     """
     is_stopped = processes.look(process.pid).state == "T"
     if not (is_stopped and processes.has_signal(process.pid, "ShdPnd", signal.SIGSTOP)):

@@ -1,8 +1,8 @@
-"""Measurement of the CPU time that a group gets, in percent of one core.
+"""Measure how much CPU time a group can get, as a percentage of one core.
 
-An idle worker uses no CPU time, so the probe adds busy processes (spinners) to the group, as many
-as the limit allows cores. The limit is for the group, so the share is the sum over all its
-processes: a busy worker leaves less for the spinners.
+An idle worker uses no CPU, so the probe adds one busy-looping process (a spinner) for each core
+that the limit allows. A busy worker shares the limit with the spinners, so the result is the total
+over all processes in the group.
 """
 
 from __future__ import annotations
@@ -16,18 +16,19 @@ from dataclasses import dataclass
 from cgroups.hierarchy import Hierarchy
 from cgroups.processes import cpu_ns
 
-SETTLE_SECONDS = 0.2  # before measuring: in its first periods a new process gets another share
-SPINNER_LIFE_SECONDS = 5.0  # after the measurement a spinner ends itself, even if we are killed
+SETTLE_SECONDS = 0.2  # warm-up time, because a new process's CPU share is uneven at first
+SPINNER_LIFE_SECONDS = 5.0  # spinners exit this long after the measurement, even if we die
 
 
 @dataclass(frozen=True)
 class Measurement:
-    """The CPU time of a group.
+    """The measured CPU usage of a group.
 
-    `share` is that of the whole group, `others` that of the group without spinners, both in percent
-    of one core. `throttled` counts periods in which the group used up its quota: 0 with a limit
-    means that the machine was too busy to give the group its quota. `pids` are the group's process
-    ids without spinners.
+    - `share`: the usage of the whole group, as a percentage of one core.
+    - `others`: the same, excluding the spinners.
+    - `throttled`: the number of periods in which the group used up its quota. If this is 0 despite
+      a limit, the machine was too busy for the group to reach the limit.
+    - `pids`: the PIDs in the group, excluding the spinners.
     """
 
     seconds: float
@@ -51,8 +52,8 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
         throttled = tree.throttled(group)
         started, before = time.monotonic(), [_cpu_seconds(pids) for pids in (spinners, others)]
         time.sleep(seconds)
-        # The clock is read before the first CPU times and after the last. Readings may be late on a
-        # busy machine; in this order they never make the share look larger than it is.
+        # Read the clock before the first sample and after the last. That way, delays on a busy
+        # machine can never inflate the measured share.
         after = [_cpu_seconds(pids) for pids in (spinners, others)]
         elapsed = time.monotonic() - started
         throttled = tree.throttled(group) - throttled
@@ -61,7 +62,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
     spun, worked = (
-        # The CPU seconds of a process that has ended are lost.
+        # CPU time used by a process that has since exited is not counted.
         sum(max(0.0, end.get(pid, 0.0) - used) for pid, used in begin.items()) / elapsed * 100
         for begin, end in zip(before, after, strict=True)
     )
@@ -69,7 +70,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
 
 
 def _cpu_seconds(pids: list[int]) -> dict[int, float]:
-    """Return the CPU seconds used so far, by process id, without processes that have ended."""
+    """Return the CPU seconds used so far by each PID, skipping processes that have exited."""
     return {pid: used / 1e9 for pid in pids if (used := cpu_ns(pid))}
 
 

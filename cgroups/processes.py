@@ -1,6 +1,6 @@
-"""Read processes from /proc, and send signals that never reach the wrong one.
+"""Read process information from /proc, and send signals safely.
 
-Process IDs are reused, so a process is identified by its ID together with its start time.
+PIDs get reused, so a process is identified by both its PID and its start time.
 """
 
 import os
@@ -16,10 +16,11 @@ PF_KTHREAD = 0x200000
 
 
 class Process(NamedTuple):
-    """A process at one moment.
+    """A snapshot of a process.
 
-    `start` is in clock ticks since boot, and `state` is the kernel's letter. `used_ns` is its CPU
-    time, and `waited_ns` that of its exited children. The defaults describe a missing process.
+    `start` is in clock ticks since boot, and `state` is the kernel's one-letter state code.
+    `used_ns` is the process's own CPU time, and `waited_ns` is the CPU time of its exited children.
+    The defaults describe a process that does not exist.
     """
 
     pid: int
@@ -42,11 +43,11 @@ class Process(NamedTuple):
         """Signal this process. Do nothing if it has exited, even if its ID has been reused."""
         try:
             handle = os.pidfd_open(self.pid)
-        except (AttributeError, OSError):  # Python or the kernel lacks pidfds, or it has exited
+        except (AttributeError, OSError):  # no pidfd support, or the process has exited
             handle = None
         try:
             if find(self.pid, self.start).is_alive:
-                with suppress(ProcessLookupError, PermissionError):  # or it is another user by now
+                with suppress(ProcessLookupError, PermissionError):  # it exited or switched users
                     if handle is None:
                         os.kill(self.pid, number)
                     else:
@@ -65,7 +66,7 @@ def look(pid: int) -> Process:
 
 
 def find(pid: int, start: int) -> Process:
-    """Return the process with this ID and start time. It is not alive if the ID has been reused."""
+    """Look up a process by PID and start time. If the PID was reused, report it as dead."""
     process = look(pid)
     return process if process.start == start else Process(pid)
 
@@ -75,7 +76,7 @@ def all_pids(proc: str = "/proc") -> list[int]:
 
 
 def all_processes() -> list[Process]:
-    """Return all processes of this machine, oldest first."""
+    """Return all processes on this machine, oldest first."""
     seen: dict[int, Process] = {}
     # List again until nothing is new, because a process may fork and exit before we look at it.
     while new := set(all_pids()) - seen.keys():

@@ -1,4 +1,4 @@
-"""Groups without control groups: folders, whose processes are limited by signals."""
+"""A fallback for machines without cgroups, which throttles processes with signals."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from cgroups.hierarchy import GroupError, Hierarchy
 
 
 class Signals(Hierarchy):
-    """Raises GroupError if another user has made the folder of this user's groups."""
+    """A hierarchy of plain directories. Raises GroupError if another user owns the root."""
 
     def __init__(self, root: Path | None = None) -> None:
         own = f"/tmp/faultline-cpu-{os.geteuid()}"  # noqa: S108 - its owner is checked
@@ -41,8 +41,8 @@ class Signals(Hierarchy):
 
     def enter(self, group: str, pid: int) -> None:
         path = self.create(group)
-        members.members(path)  # removes the files of processes that have ended
-        slowing.start(path)  # its loop may have been killed
+        members.members(path)  # prunes processes that have exited
+        slowing.start(path)  # the throttling loop may have been killed
         process = processes.look(pid)
         if not process.start:
             raise GroupError(f"Cannot move process {pid} to {path}: {os.strerror(errno.ESRCH)}")
@@ -62,5 +62,5 @@ class Signals(Hierarchy):
             if not entry.is_dir():
                 os.unlink(entry)
         path.rmdir()
-        with suppress(OSError):  # other groups are in it
+        with suppress(OSError):  # it still contains other groups
             self.root.rmdir()

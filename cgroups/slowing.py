@@ -1,10 +1,10 @@
-"""The limit of a group that is a folder: a loop stops its processes and continues them.
+"""Enforce a CPU limit without cgroups by repeatedly stopping and resuming processes.
 
-They run until their CPU clocks say that they have used more than their share, and stand still until
-that is made up for. They can save next to nothing while idle, so short work is slowed too.
+The processes run until they exceed their share of CPU time, then stay stopped until they are back
+within budget. They build up almost no credit while idle, so even short bursts of work are slowed.
 
-The loop has a guard, which starts another if it is killed; the loop takes the guard's place if that
-is killed. If both are, the next use of the group starts them.
+A guard process restarts the throttling loop if it is killed. If the guard is killed, the loop takes
+over as the guard. If both are killed, they are restarted the next time the group is used.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from pathlib import Path
 from cgroups.members import cpu_ns, file_name, members, resume
 from cgroups.processes import Process
 
-LIMIT = "limit"  # the file with percent of one core
-THROTTLED = "throttled"  # a file without content: its size is the number of periods
-PERIOD_NS = 100_000_000  # between two looks at the limit, and for new processes
-SLICE_NS = 4_000_000  # between two looks at the clocks, which most kernels advance no more often
-MOST_PERIODS = 30  # that a group stands still at a stretch, however much it used
+LIMIT = "limit"  # the file that stores the limit, as a percentage of one core
+THROTTLED = "throttled"  # a sparse file whose size is the number of throttled periods
+PERIOD_NS = 100_000_000  # how often to reread the limit and look for new processes
+SLICE_NS = 4_000_000  # how often to read the CPU clocks, matching the usual kernel tick
+MAX_STOPPED_PERIODS = 30  # the longest that a group stays stopped, however far over budget it is
 
 
 def limit(group: Path) -> float | None:
-    """Return percent of one core; None without a limit, or without the group."""
+    """Return the limit as a percentage of one core, or None if no limit is set."""
     try:
         return float((group / LIMIT).read_bytes())
     except FileNotFoundError:
@@ -49,7 +49,7 @@ def throttled(group: Path) -> int:
 
 
 def start(group: Path) -> None:
-    """Start the loop, unless it runs or the group has no limit."""
+    """Start the throttling loop, unless it is already running or the group has no limit."""
     if limit(group) is None:
         return
     lock = os.open(group, os.O_RDONLY)  # the loop and its guard inherit it
@@ -65,7 +65,7 @@ def start(group: Path) -> None:
 
 
 def end(group: Path) -> None:
-    """Remove the limit. When this returns, the loop has ended and the group runs."""
+    """Remove the limit, wait for the throttling loop to exit, and resume the processes."""
     (group / LIMIT).unlink(missing_ok=True)
     lock = os.open(group, os.O_RDONLY)
     try:
@@ -92,7 +92,7 @@ def _daemon(group: Path, lock: int) -> None:
 
 
 def _guard(group: Path) -> None:
-    """Keep a loop running until the group has no limit."""
+    """Keep the throttling loop running until the limit is removed."""
     while True:
         guard = os.getpid()
         if loop := os.fork():
@@ -104,49 +104,49 @@ def _guard(group: Path) -> None:
 
 
 def _slow(group: Path, guard: int) -> bool:
-    """Limit the group. Return False when it has no limit any more, True when the guard is dead."""
-    # Another loop may have stopped them before it was killed.
-    standing = {file_name(process): process for process in members(group)}
+    """Throttle the group. Return False once the limit is removed, or True if the guard dies."""
+    # A previous loop may have been killed while the processes were stopped.
+    stopped = {file_name(process): process for process in members(group)}
     try:
-        _periods(group, guard, standing)
+        _periods(group, guard, stopped)
     finally:
-        for process in standing.values():
+        for process in stopped.values():
             resume(process)
     return limit(group) is not None
 
 
-def _periods(group: Path, guard: int, standing: dict[str, Process]) -> None:
-    """Stop and continue the group. `standing` has the processes that are stopped now."""
-    processes = list(standing.values())
+def _periods(group: Path, guard: int, stopped: dict[str, Process]) -> None:
+    """Run the throttling loop, keeping track of the stopped processes in `stopped`."""
+    processes = list(stopped.values())
     then, used, budget = time.monotonic_ns(), cpu_ns(processes), 0.0
     while (percent := limit(group)) is not None and os.getppid() == guard:
         known, processes = {process.pid for process in processes}, members(group)
-        # What a process used before it was seen does not count, unless it is a child.
+        # Ignore CPU time that a process used before it joined, unless a member forked it.
         used += cpu_ns([one for one in processes if not known & {one.pid, one.parent}])
-        used = min(used, cpu_ns(processes))  # a process may have left with its time
+        used = min(used, cpu_ns(processes))  # the total drops when a process leaves
         for process in processes:
-            if file_name(process) in standing and process.state not in "TtZ":
-                # Somebody continued it, or SIGSTOP has had no effect yet: it must not get a second.
-                resume(standing.pop(file_name(process)))
+            if file_name(process) in stopped and process.state not in "TtZ":
+                # Either it was resumed or our SIGSTOP is still pending. Avoid sending a second one.
+                resume(stopped.pop(file_name(process)))
         share, end, was_stopped = percent / 100, time.monotonic_ns() + PERIOD_NS, False
         while (now := time.monotonic_ns()) < end:
-            # The time of a child that has just ended is missing until the next period.
+            # The CPU time of a child that just exited only shows up in the next period.
             total = max(used, cpu_ns(processes))
             budget += (now - then) * share - (total - used)
-            budget = max(min(budget, SLICE_NS * share), -MOST_PERIODS * PERIOD_NS * share)
+            budget = max(min(budget, SLICE_NS * share), -MAX_STOPPED_PERIODS * PERIOD_NS * share)
             then, used = now, total
             if budget < 0:
-                _stop(processes, standing)
+                _stop(processes, stopped)
                 was_stopped = True
-            while budget >= 0 and standing:
-                resume(standing.popitem()[1])
+            while budget >= 0 and stopped:
+                resume(stopped.popitem()[1])
             time.sleep(max(SLICE_NS, min(-budget / share, end - now)) / 1e9)
         if was_stopped:
             os.truncate(group / THROTTLED, throttled(group) + 1)
 
 
-def _stop(processes: list[Process], standing: dict[str, Process]) -> None:
+def _stop(processes: list[Process], stopped: dict[str, Process]) -> None:
     for process in processes:
-        if file_name(process) not in standing:
+        if file_name(process) not in stopped:
             process.send(signal.SIGSTOP)
-            standing[file_name(process)] = process
+            stopped[file_name(process)] = process

@@ -1,4 +1,4 @@
-"""cgroup v1: the cpu hierarchy, and a quota of microseconds in each period."""
+"""The cgroup v1 backend, which sets a quota and period in the cpu hierarchy."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ class V1(Hierarchy):
 
     def set_limit(self, group: str, percent: float | None) -> None:
         path = self.create(group)
-        # The old quota in the new period could exceed a container's limit, and be refused.
+        # Clear the old quota first. Combined with the new period, it could exceed a container's
+        # limit and be rejected.
         self._write(path / QUOTA, str(NO_QUOTA))
         if percent is not None:
             self._write(path / PERIOD, str(period_us(percent)))

@@ -1,9 +1,11 @@
-"""cgroup v2: one hierarchy, `cpu.max`, and controllers that are enabled level by level.
+"""The cgroup v2 backend, which sets `cpu.max` in the unified hierarchy.
 
-A group can have a limit only if each group above it has `cpu` in cgroup.subtree_control. Such a
-group, unless it is the root, must have no processes of its own. Under systemd the base is the group
-of our unit, delegated to us; supervisord, which systemd put there, is moved to a leaf first.
-Source: the kernel's Documentation/admin-guide/cgroup-v2.rst.
+A group can only be limited if all of its ancestors list `cpu` in cgroup.subtree_control. Except for
+the root, those ancestors must not contain any processes directly. Under systemd, the top-level
+group is the one delegated to our unit. systemd starts supervisord there, so we first move
+supervisord to a leaf group.
+
+See Documentation/admin-guide/cgroup-v2.rst in the kernel source.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class V2(Hierarchy):
 
     def create(self, group: str) -> Path:
         path, base = self.path(group), self.base(group.partition("/")[0])
-        # Above the unit systemd enables controllers, as part of the delegation.
+        # systemd enables the controllers above our unit when it delegates the group.
         top = base if base.parent != self.root else self.root
         if path == top:
             return path
@@ -64,10 +66,10 @@ class V2(Hierarchy):
         self._write(self.create(group) / "cpu.weight", str(percent))
 
     def _enable_cpu_below(self, path: Path) -> None:
-        """Enable the cpu controller for the groups below `path`.
+        """Enable the cpu controller for the children of `path`.
 
-        Moves the group's own processes to a leaf first. With them the kernel would accept "+cpu",
-        but turn the group into a threaded one, and then no group below it may have processes.
+        Any processes in the group are moved to a leaf first. Otherwise the kernel would accept
+        "+cpu" but make the group threaded, and its children could no longer contain processes.
         """
         control, procs = path / "cgroup.subtree_control", path / "cgroup.procs"
         deadline = time.monotonic() + LEAVE_SECONDS
@@ -76,7 +78,7 @@ class V2(Hierarchy):
             enabled = "cpu" in self._read(control).split()
             if enabled and not populated:
                 return
-            # A threaded group is repaired by "-cpu", moving its processes, and "+cpu" again.
+            # To repair a threaded group, write "-cpu", move its processes, and write "+cpu".
             step = "-cpu" if enabled else "+cpu"
             try:
                 if enabled or not populated:
@@ -91,12 +93,12 @@ class V2(Hierarchy):
                 time.sleep(POLL_SECONDS)
 
     def _move_to_leaf(self, path: Path) -> None:
-        """Move the processes in `path` itself, and so their later children, to a leaf."""
+        """Move the processes that are directly in `path` into a leaf group."""
         self._mkdir(path / LEAF)
         for pid in self._read(path / "cgroup.procs").split():
             try:
                 self._put(path / LEAF / "cgroup.procs", pid)
-            except ProcessLookupError:  # it has ended
+            except ProcessLookupError:  # it has exited
                 continue
             except OSError as error:
                 raise GroupError(
@@ -105,10 +107,11 @@ class V2(Hierarchy):
 
 
 def can_limit(root: Path) -> bool:
-    """Return True if groups below a mounted v2 hierarchy can have a limit.
+    """Return True if CPU limits can be set in the v2 hierarchy mounted at `root`.
 
-    In a cgroup namespace of its own a container sees its group as the root. But it is no real root:
-    while it has processes, no group below it can have a limit. We must not move them.
+    A container with its own cgroup namespace sees its group as the root. Unlike the real root, that
+    group cannot have limited children while it contains processes, and those processes are not ours
+    to move.
     """
     try:
         controllers = (root / "cgroup.controllers").read_text().split()

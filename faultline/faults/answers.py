@@ -1,4 +1,4 @@
-"""The answers of fault commands, as `--json` prints them and `faultline.Cluster` returns them."""
+"""Result types for fault commands, as printed by `--json` and returned by `faultline.Cluster`."""
 
 from collections.abc import Mapping
 from typing import Any, NotRequired, TypedDict
@@ -25,7 +25,7 @@ class Lasting(TypedDict):
 
 
 class Measured(TypedDict):
-    """The CPU time that a limited process can get, in percent of one core."""
+    """The CPU time available to a limited process, as a percentage of one core."""
 
     host: str
     target: str
@@ -67,7 +67,7 @@ class KeptDown(Begun):
 
 
 class PowerCut(KeptDown):
-    """``shortened``: by host and path, the bytes by which files have become shorter."""
+    """The result of a power cut. ``shortened`` gives the bytes lost, by host and file path."""
 
     shortened: dict[str, dict[str, int]]
 
@@ -87,7 +87,7 @@ class Ended(Answer):
 
 
 class Healed(Answer):
-    """``not_healed`` names the hosts on which a fault may be left."""
+    """The result of `fab heal`. ``not_healed`` lists hosts where a fault may still be active."""
 
     healed: list[Gone]
     not_healed: NotRequired[list[str]]
@@ -99,7 +99,7 @@ class Healed(Answer):
 
 
 def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the targets that a command has broken, by any of these answers."""
+    """Return the targets that a fault command actually affected, given its result."""
     if answer.get("dry_run"):
         return []
     failed = {error["target"] for error in answer.get("errors", ())}

@@ -1,4 +1,4 @@
-"""`fab heal`: end faults of any kind, and prove that all hosts connect again."""
+"""`fab heal`: heal faults and check that all hosts can reach each other again."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 def heal(
     inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
 ) -> FaultReport[Healed]:
-    """End the faults with these IDs; without any, all partitions, or ``every`` fault."""
+    """Heal the faults with the given IDs.
+
+    With no IDs, heal all partitions, or all faults of any kind if ``every`` is set.
+    """
     for name in ids:
         if not any(kind.owns(name) for kind in KINDS.values()):
             raise UsageError(
@@ -53,20 +56,20 @@ def heal(
                 report.say(f"{state}, so there is nothing to heal.")
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {inventory.redis.port, *(port for _, f in ended for port in f["ports"])}
-            _prove(hosts, report, sorted(ports), by_host)
+            _check_connectivity(hosts, report, sorted(ports), by_host)
     return report
 
 
-def _prove(
+def _check_connectivity(
     hosts: Hosts, report: FaultReport[Healed], ports: list[int], endings: dict[str, Ending]
 ) -> None:
-    """Measure the links. Do not wait for those that the remaining faults keep down."""
+    """Check connectivity, without waiting for links that are down because of other faults."""
     active = [(host, fault) for host, ending in endings.items() for fault in ending["left"]]
     stopped = {host for host, fault in active if fault["keeps_down"] in ("redis", ALL_PROGRAMS)}
     if left := sorted({fault["id"] for _, fault in active if fault["fault"] in CUTS}):
         rows, failed = reachability.matrix(hosts, ports=ports)
     else:
-        rows, failed = reachability.proof(hosts, ports, stopped)
+        rows, failed = reachability.await_connectivity(hosts, ports, stopped)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
     for line in reachability.matrix_lines(rows):

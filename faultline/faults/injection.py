@@ -1,4 +1,4 @@
-"""Begin a fault on processes, inject one that is over at once, or end the faults of a kind."""
+"""Shared logic for injecting timed and one-shot faults, and for healing them."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ PlanOf = Callable[[Target], FaultPlan]
 
 
 class Injection(FaultReport[A]):
-    """A fault on the targets of a request. A context manager: it closes its connections.
+    """Injects a fault into the targets that a command selects.
 
-    Raises UsageError.
+    Use this as a context manager so that the host connections are closed. Raises UsageError if the
+    options are invalid or the cluster does not support the fault.
     """
 
     def __init__(self, request: FaultCall, kind: Kind, answer: A) -> None:
@@ -36,7 +37,7 @@ class Injection(FaultReport[A]):
         if reason := kind.refusal(request.inventory):
             raise UsageError(f"{kind.name}: {reason}")
         self.targets, seed = select(request, kind.program)
-        # Where nothing counts, a program named redis is the user's own.
+        # If word counting is disabled, a program named redis belongs to the user.
         self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
         self.hosts = Hosts(request.inventory)
         self.sent: list[str] = []  # the IDs of the faults that may be active
@@ -57,14 +58,14 @@ class Injection(FaultReport[A]):
         return plan.request(self.kind, fault_id, target.name, seconds)
 
     def send(self, orders: Mapping[Target, StartFault]) -> dict[Target, Any]:
-        """Start the faults, and return the results of the targets that accept them."""
+        """Send the fault requests, and return the result for each target that succeeded."""
         self.sent += [order.id for order in orders.values() if order.seconds]
         return self.each(lambda target: self.hosts.call(target.host, orders[target]), orders)
 
     def each(self, work: Callable[[Target], T], targets: Iterable[Target]) -> dict[Target, T]:
-        """Call `work` for each target, hosts in parallel and a host's targets in turn.
+        """Call `work` for each target, recording errors and returning the successful results.
 
-        Return the results of the targets that have one, and note the errors of the others.
+        Hosts are handled in parallel. Targets on the same host are handled one at a time.
         """
         by_host: dict[Host, list[Target]] = {}
         for target in targets:
@@ -86,23 +87,23 @@ class Injection(FaultReport[A]):
                     results[target] = result
         return results
 
-    def tell_of_work(self) -> None:
-        """Tell people, not programs, where the effect on workers shows, or that they are idle."""
+    def show_worker_hint(self) -> None:
+        """Tell a human user how to see the effect on the workers, or that the workers are idle."""
         if not self.listener.is_person or self.targets[0].program != "worker":
             return
-        if may_count(self.hosts):
+        if job_may_be_running(self.hosts):
             self.say("Run `fab status` to see each worker's throughput.")
         else:
             self.say("No job is running, so the workers are idle. Start one with `fab start-job`.")
 
 
 class LastingInjection(Injection[Begun]):
-    """A fault with a deadline."""
+    """Injects a fault that stays active until a deadline."""
 
     def __init__(self, request: FaultCall, kind: Kind) -> None:
         super().__init__(request, kind, Begun(faults=[], dry_run=request.dry_run))
         self.seconds = request.seconds
-        self.begun: dict[Target, Any] = {}  # with what each fault's `prepare` returned
+        self.begun: dict[Target, Any] = {}  # the return value of `prepare` for each target
 
     def begin(self, plans: Mapping[Target, FaultPlan]) -> None:
         orders = {target: self.order(target, one, self.seconds) for target, one in plans.items()}
@@ -115,13 +116,13 @@ class LastingInjection(Injection[Begun]):
             self.say(f"{target.label}: {state} for {self.seconds:g} s")
 
     def finish(self) -> Result[Begun]:
-        """Say how to end it sooner, and return the result."""
+        """Print how to heal the fault early, and return the result."""
         if self.begun:
             first, *more = self.begun
             process = f" --process {first.program}" if self.kind.program == ANY else ""
             options = "" if more else f" {first.options}"
             self.say(heal_hint(self.seconds, f"{self.kind.ends}{process}{options}"))
-            self.tell_of_work()
+            self.show_worker_hint()
         return self.result()
 
 
@@ -137,14 +138,14 @@ def entry(order: StartFault, host: str) -> Lasting:
 
 
 def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Begun]:
-    """Begin a fault with a deadline on each target."""
+    """Inject a timed fault into each target."""
     with LastingInjection(request, kind) as fault:
         fault.begin({target: plan(target) for target in fault.targets})
         return fault.finish()
 
 
 def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
-    """Inject a fault that is over at once. Its `prepare` has to identify the process."""
+    """Inject a one-shot fault, whose `prepare` must return the target's PID and start time."""
     with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
         orders = {target: fault.order(target, plan(target), 0.0) for target in fault.targets}
         if request.dry_run:
@@ -156,12 +157,15 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
             fault.answer["killed"].append(Hit(host=target.host.name, target=target.name, pid=pid))
             fault.say(f"{target.label}: process {pid} {orders[target].text}, restarting")
         if processes:
-            fault.tell_of_work()
+            fault.show_worker_hint()
         return fault.result()
 
 
 def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
-    """End the faults of these kinds and their short forms on the named targets, or on all."""
+    """Heal faults of the given kinds on the selected targets, or on all targets by default.
+
+    Each kind includes its short forms, so `pause` also covers `pause-worker`.
+    """
     report = FaultReport(request.listener, Ended(healed=[]))
     affected, names = named_hosts(request.inventory, "--host", request.host), None
     if request.process or request.worker is not None or kind.program not in (ANY, HOST):
@@ -197,9 +201,9 @@ def _label(host: str, fault: ActiveFault) -> str:
     return host if fault["target"] == fault["id"] else f"{host} {fault['target']}"
 
 
-def may_count(hosts: Hosts) -> bool:
-    """Return True if a host runs a job, or does not answer and may run one."""
-    # A change of the job's files makes its manifest newer than its outcome.
+def job_may_be_running(hosts: Hosts) -> bool:
+    """Return True if any host is running a job, or is unreachable and so might be."""
+    # Changing a job's files reopens it, which makes its manifest newer than its outcome.
     running = (
         'for job in */; do [ -e "$job/spec.json" ] &&'
         ' [ ! "$job/outcome.json" -nt "$job/manifest.jsonl" ] && echo "$job"; done; :'
@@ -215,7 +219,7 @@ def may_count(hosts: Hosts) -> bool:
 def end_faults(
     hosts: Hosts, affected: Iterable[Host], request: EndFaults
 ) -> dict[str, Ending | Exception]:
-    """End faults on these hosts. Return each host's result or error, by its name."""
+    """Heal faults on the given hosts, and return the result or error for each host name."""
 
     def work(host: Host) -> Ending:
         with unless_unprovisioned():

@@ -1,4 +1,4 @@
-"""A kind of fault: a row of the table (table.py), and its plan for a target."""
+"""Types that describe a kind of fault and how to apply it to a target."""
 
 from __future__ import annotations
 
@@ -12,16 +12,17 @@ from provision.agent.faults.fault import Fault
 from provision.connect.contract import Connector
 from provision.inventory.model import Inventory
 
-#: Timelines and the dashboard show a fault by this. A frozen process still counts as running.
+#: How timelines and the dashboard classify a fault. A frozen process still counts as running.
 Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]
-#: In place of a program: any process, which --process names; the links between hosts; a host.
+#: Special values for `Kind.program`: any process (chosen with --process), the network links between
+#: hosts, and a whole host.
 ANY, LINKS, HOST = "*", "links", ""
 
 
 class FaultPlan(NamedTuple):
-    """The `fault` that a host is to inject, and the `text` that describes it in `fab status`.
+    """A `fault` to inject on a host, and the `text` that describes it in `fab status`.
 
-    It is injected again `every` so many seconds, unless that is 0.
+    If `every` is nonzero, the fault is repeated at that interval, in seconds.
     """
 
     text: str
@@ -29,12 +30,12 @@ class FaultPlan(NamedTuple):
     every: float = 0.0
 
     def request(self, kind: Kind, id_: str, target: str, seconds: float) -> StartFault:
-        """Return the request that starts it. With 0 seconds it is over at once."""
+        """Build the agent request that starts this fault. Pass 0 seconds for a one-shot fault."""
         return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
 
 
 class Strike(NamedTuple):
-    """The moment in which an armed fault fired: its target, and a text that no other one has."""
+    """A record that an armed fault fired on `target`. `text` uniquely identifies the event."""
 
     target: str
     text: str
@@ -42,56 +43,57 @@ class Strike(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Kind:
-    #: The command that begins it. Hosts store this name.
+    #: The command that injects the fault. Hosts store this name in their records.
     name: str
     effect: Effect
-    #: Its target: worker, driver, redis, ANY, LINKS or HOST.
+    #: What the fault targets: worker, driver, redis, ANY, LINKS or HOST.
     program: str = ANY
-    #: The command that ends it before its deadline.
+    #: The command that heals the fault before its deadline.
     ends: str = ""
-    #: False if it is over at once, unless an option repeats it.
+    #: False for a one-shot fault, although an option may make it repeat.
     lasts: bool = False
-    #: True if the target may lose what it had not saved.
+    #: True if the target may lose unsaved data.
     loses_data: bool = False
-    #: True if it asks first, without --yes.
+    #: True if the command asks for confirmation unless --yes is given.
     asks: bool = False
-    #: Returns why a cluster cannot have it, with the remedy; "" if it can.
+    #: Returns an error message if the cluster does not support this fault, or "" if it does.
     refusal: Callable[[Inventory], str] = lambda _: ""
-    #: Its name for `fab chaos --faults`; "" if chaos never draws it.
+    #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault.
     drawn_as: str = ""
-    #: The options that chaos and the dashboard give it, besides its target and --for; or a function
-    #: that draws them, for LINKS and HOST with the target.
+    #: The options that chaos runs and the dashboard pass in addition to the target and --for.
+    #: Alternatively, `draw` picks random options, which for LINKS and HOST include the target.
     options: str = ""
     draw: Callable[[Random, Inventory], str] | None = None
-    #: For a fault that is only armed, and takes effect when work reaches it: lists the strikes so
-    #: far, given a host's connector and folder. Other faults take effect unless they fail.
+    #: Set for faults that are armed first and fire later, such as crash points. Given a host's
+    #: connector and directory, it returns each time that the fault has fired. All other faults take
+    #: effect as soon as they are injected.
     strikes: Callable[[Connector, str], set[Strike]] | None = None
     short_forms: list[Kind] = field(default_factory=list, init=False)
 
     def short(self, name: str, program: str, *, ends: str = "", drawn_as: str = "") -> Kind:
-        """Declare the name under which hosts record this kind for one program: kill-worker."""
+        """Register a short form of this kind for one program, such as kill-worker."""
         form = replace(self, name=name, program=program, ends=ends, drawn_as=drawn_as)
         self.short_forms.append(form)
         return form
 
     def on(self, program: str) -> Kind:
-        """Return the form in which this kind hits a program."""
+        """Return the short form of this kind for `program`, or this kind if there is none."""
         return next((form for form in self.short_forms if form.program == program), self)
 
     @property
     def names(self) -> list[str]:
-        """The names under which hosts store it."""
+        """The names of this kind and its short forms, as stored on hosts."""
         return [kind.name for kind in (self, *self.short_forms)]
 
     def id(self, *parts: str) -> str:
-        """Return the ID of a fault of this kind."""
+        """Build an ID for a fault of this kind."""
         return "-".join((self.name, *parts))
 
     def owns(self, fault_id: str) -> bool:
-        """Return True if `id` can have made an ID."""
+        """Return True if `fault_id` looks like the ID of a fault of this kind."""
         return fault_id.startswith(self.id(""))
 
 
-def aside(rng: Random) -> Random:
-    """Return a generator for a further choice, after which a released seed draws on as it did."""
-    return Random(str(rng.getstate()))  # noqa: S311 - to be repeated, not secret
+def fork_rng(rng: Random) -> Random:
+    """Fork the random generator without advancing it, so that old seeds replay unchanged."""
+    return Random(str(rng.getstate()))  # noqa: S311 - must be reproducible

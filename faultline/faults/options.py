@@ -1,4 +1,4 @@
-"""The options that fault commands share. Every start of `fab` imports this."""
+"""Options shared by all fault commands. This module is imported every time `fab` starts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from provision.reporting.result import Listener
 
 
 class FaultCall(NamedTuple):
-    """A call of a fault command: its cluster, its listener, and the options of these names."""
+    """The inventory, listener and common options that a fault command was called with."""
 
     inventory: Inventory
     listener: Listener
@@ -26,10 +26,10 @@ class FaultCall(NamedTuple):
 
     @property
     def seconds(self) -> float:
-        """The duration of the fault. Raises UsageError."""
+        """The duration of the fault. Raises UsageError if --for is invalid."""
         return duration(0.1, 86_400).optional("--for", self.for_, 60.0)
 
 
 def seed_of(given: QuantityOption) -> int:
-    """Return the seed of `--seed`, or a random one. Raises UsageError."""
+    """Parse --seed, or generate a random seed if it was not given. Raises UsageError."""
     return count(0, 2**32 - 1).optional("--seed", given, int.from_bytes(os.urandom(4)))

@@ -1,4 +1,4 @@
-"""`fab faults`: the faults of the last minutes, also those that have ended, and programs' exits."""
+"""`fab faults`: list recent faults, whether active or healed, and unexpected program exits."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _time_of_day(at: float) -> str:
 
 
 def exit_lines(ended: Iterable[Exit], clock: Callable[[float], str]) -> list[str]:
-    """Describe exits, a line each. `clock` formats seconds since the epoch."""
+    """Format one line per program exit, using `clock` to format Unix timestamps."""
     return [
         f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']} (not caused by a fault)"
         for one in ended
@@ -51,7 +51,7 @@ def exit_lines(ended: Iterable[Exit], clock: Callable[[float], str]) -> list[str
 
 
 def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> list[str]:
-    """Describe faults, a line each. `clock` formats seconds since the epoch."""
+    """Format one line per fault, using `clock` to format Unix timestamps."""
     texts = []
     for fault in faults:
         began, ended = fault["began"], fault["ended"]

@@ -1,4 +1,7 @@
-"""The faults and exits that a host has recorded. Every job's end needs this: it imports little."""
+"""Read the faults and program exits that a host has recorded.
+
+This runs at the end of every job, so it keeps its imports to a minimum.
+"""
 
 from __future__ import annotations
 
@@ -9,32 +12,33 @@ from provision.agent.records.history import parse
 from provision.agent.records.history import since as faults_since
 from provision.connect.contract import Connector
 
-#: Seconds that a disk may take to fill, and a program to end after a write has failed.
+#: How long it may take to fill a disk, or for a program to exit after a failed write.
 FULL_SECONDS = 3.0
 
 
 class Exit(TypedDict):
-    """An end of a user's program that no fault or other command caused."""
+    """An exit of a user's program that was not caused by a fault or another command."""
 
     host: str
     process: str
     at: float  # seconds since the epoch
-    text: str  # "exited with status 70", "ended by SIGSEGV"
+    text: str  # "exited with status 70", "killed by SIGSEGV"
 
 
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
-    """List the faults that were in force on a host at ``since``, seconds since the epoch, or later.
+    """List the faults that were active on a host at or after the Unix time ``since``.
 
-    Each has "id", "fault", "host", "target", "text", "began" and "ended". Raises ConnectorError.
+    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended". Raises
+    ConnectorError.
     """
     lines = _read(connector, folder, "faults")
     return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
 
 
 def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
-    """List the exits on a host at ``since`` or later, oldest first. Raises ConnectorError.
+    """List the unexpected program exits on a host at or after ``since``, oldest first.
 
-    A full disk counts as the cause of all exits while it lasts.
+    Exits during a fill-disk fault are attributed to that fault and left out. Raises ConnectorError.
     """
     recent = (one for one in parse(_read(connector, folder, "exits")) if one["at"] >= since)
     found = [cast(Exit, {"host": connector.host.name} | one) for one in recent]
@@ -48,6 +52,7 @@ def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
 
 
 def _read(connector: Connector, folder: str, name: str) -> str:
-    # Every job waits for this at its end, and starting the agent would take ten times as long.
+    # Use `cat`, because this delays the end of every job and the agent would take ten times as
+    # long.
     command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
     return connector.run(command).stdout

@@ -18,11 +18,11 @@ T = TypeVar("T")
 
 
 class NoEffectError(Exception):
-    """A fault had no effect; the message says what was measured instead."""
+    """A fault did not have the expected effect."""
 
 
 class FaultReport(Generic[A]):
-    """An answer that grows. A target that fails stops no other."""
+    """Collects results and errors, so that one failing target does not stop the others."""
 
     def __init__(self, listener: Listener, answer: A) -> None:
         self.listener, self.say, self.answer = listener, listener.say, answer
@@ -30,7 +30,11 @@ class FaultReport(Generic[A]):
         self._is_unknown = False
 
     def fail(self, where: str, error: Exception) -> None:
-        """Note an error. The result has failed if the target refused; else it is unknown."""
+        """Record an error for a target.
+
+        The command fails if the target reported the error. For any other error, such as a lost
+        connection, the outcome is unknown.
+        """
         host = where.partition(" ")[0]  # `where` is "h1" or "h1 redis"
         reason = str(error).removeprefix(f"{host}: ")
         if isinstance(error, AgentError):
@@ -38,13 +42,13 @@ class FaultReport(Generic[A]):
         elif not isinstance(error, CommandFailed | NoEffectError):
             self._is_unknown = True
         failure = Failure(target=where, error=reason)
-        if failure not in self.errors:  # a silent host fails at each step
+        if failure not in self.errors:  # an unreachable host fails at every step
             self.errors.append(failure)
             self.answer["errors"] = self.errors
             self.listener.warn(f"{where}: {reason}")
 
     def succeeded(self, by_host: Mapping[str, T | Exception]) -> dict[str, T]:
-        """Return the results of the hosts that have one, and note the errors of the others."""
+        """Record the errors in `by_host`, and return the successful results."""
         results, failed = divided(by_host)
         for name, error in failed.items():
             self.fail(name, error)
@@ -56,7 +60,7 @@ class FaultReport(Generic[A]):
 
 
 def interrupted(ids: Iterable[str]) -> Interrupted:
-    """Return the error for a Ctrl-C that came after these faults were sent to their hosts."""
+    """Build the error to raise if the user presses Ctrl-C after these faults have been sent."""
     return Interrupted(
         "Interrupted, but the fault may stay active until its deadline. Run `fab heal --only"
         f" {','.join(dict.fromkeys(ids))}` to end it now."

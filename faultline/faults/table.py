@@ -1,4 +1,4 @@
-"""The table of fault kinds: each `Kind` that a file in `kinds` declares."""
+"""The registry of fault kinds, collected from the modules in kinds/."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ KINDS = {
     for kind in vars(import_module(f"faultline.faults.kinds.{file.stem}")).values()
     if isinstance(kind, Kind)
 }
-#: The commands that begin or end faults.
+#: The commands that inject or heal faults.
 COMMANDS = tuple(
     dict.fromkeys([*KINDS, *(kind.ends.split()[0] for kind in KINDS.values() if kind.ends)])
 )
 
 
 def ended_by(words: Sequence[str]) -> Kind | None:
-    """Return the kind of faults that a command line ends; None if it ends none."""
+    """Return the kind of fault that a command line heals, or None if it does not heal any."""
     for kind in KINDS.values():
         command, *options = kind.ends.split() or [""]
         # `kill --process redis --off` is the long form of `kill-redis --off`.

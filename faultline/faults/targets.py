@@ -1,8 +1,9 @@
-"""The targets of a fault: supervised processes, by their names in `fab status`.
+"""Select the processes that a fault targets, using the names shown in `fab status`.
 
-The default is the first one of the first host, or of each host that `--host` names. `--all` takes
-all that match `--host` and `--worker`, and `--random` picks one by a seed that repeats the choice.
-Extra workers, which run only while they are needed, have to be named.
+The default target is the first matching process on the first host, or on each host given with
+`--host`. `--all` selects every process that matches `--host` and `--worker`. `--random` picks one,
+using a seed so that the choice can be reproduced. Extra workers only run on demand, so they must be
+selected explicitly.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ from provision.reporting.exit_codes import UsageError
 
 @dataclass(frozen=True)
 class Target:
-    """One supervised program on one host. `name` is as in status: worker-0, redis, node.
+    """A supervised program on a specific host.
 
-    With the name HOST it is the whole host.
+    `name` is the name shown in `fab status`, such as worker-0 or redis, or HOST for the whole host.
     """
 
     inventory: Inventory
@@ -41,22 +42,22 @@ class Target:
 
     @property
     def program(self) -> str:
-        """`worker` for all workers, else the name."""
+        """The program name, which is `worker` for every worker."""
         return "worker" if self.name.startswith("worker-") else self.name
 
     @property
     def is_own(self) -> bool:
-        """True for a program of the user's own."""
+        """True if this is one of the user's programs."""
         return any(program.name == self.name for program in self.inventory.programs)
 
     @property
     def group(self) -> str:
-        """The control group of the process, which can limit its CPU time."""
+        """The name of the cgroup used to limit this process's CPU time."""
         return f"{self.inventory.cluster.name}/{self.host.name}/{self.name}"
 
     @property
     def options(self) -> str:
-        """The options that name it on a command line, but for --process."""
+        """The command-line options that select this target, except for --process."""
         if self.program == self.name:
             return f"--host {self.host.name}"
         return f"--host {self.host.name} --worker {self.name.removeprefix('worker-')}"
@@ -65,11 +66,11 @@ class Target:
 def select(
     request: FaultCall, program: str, *, with_extra: bool = False
 ) -> tuple[list[Target], int | None]:
-    """Return the targets of a request among a program's processes, and the seed of a random choice.
+    """Return the targets that a command selects, along with the seed if --random was used.
 
-    `with_extra` includes the extra workers even if they are not named. Raises UsageError.
+    With `with_extra`, extra workers are included by default. Raises UsageError.
     """
-    if program == "redis":  # not a program of the user's own with that name
+    if program == "redis":  # the built-in Redis, not a user's program with that name
         require_counting(request.inventory)
     if program == HOST:
         hosts = named_hosts(request.inventory, "--host", request.host)
@@ -91,10 +92,10 @@ def select(
 
 
 def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
-    """Return the processes of a name that match --host and --worker.
+    """Return the processes called `name` that match --host and --worker.
 
-    `worker` stands for the workers. Without a name, --worker implies it; otherwise the default is
-    the user's only program.
+    The name `worker` matches all workers, and is the default if --worker is given. Otherwise, the
+    name defaults to the user's program if there is exactly one.
     """
     inventory = request.inventory
     names = {

@@ -1,4 +1,4 @@
-"""The last step of `fab heal`: report how far the replicas drifted apart in the partition."""
+"""The last step of `fab heal`: report how far the replicas diverged during the partition."""
 
 import time
 
@@ -11,12 +11,12 @@ from provision.inventory.model import Inventory
 from provision.reporting.formats import format_list
 
 #: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
-#: manual repair, what they commit in these seconds would be missing after the next read repair.
+#: manual repair we wait this long, or the replicas could diverge again right after a read repair.
 PROBE_SECONDS = 3.0
 
 
 def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
-    """Add to the report of `heal` how many splits of the latest job each replica is missing."""
+    """Report how many of the latest job's splits each replica is missing."""
     if not report.answer.get("reachable") or len(inventory.replicas) < 2:
         return
     with JobHosts(inventory) as cluster:

@@ -1,4 +1,4 @@
-"""Save the Redis servers to disk now."""
+"""`fab checkpoint`: make each Redis server save its data to disk."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_checkpoint
 from provision.reporting.result import Result, reasons
 
-#: The use of an extra checkpoint, by the inventory's durability.
+#: What a manual checkpoint achieves under each durability setting.
 MEANING = {
     "none": "Even with durability = none, Redis will restart from this checkpoint if killed.",
     "checkpoint": "If Redis is killed now, it will restart from this checkpoint.",
@@ -22,7 +22,7 @@ MEANING = {
 
 
 class Checkpoints(TypedDict):
-    """``checkpoints`` and the reasons of those that ``failed``, by host."""
+    """The result of `fab checkpoint`, with statistics or an error message for each host."""
 
     checkpoints: dict[str, dict[str, Any]]
     failed: dict[str, str]
@@ -36,7 +36,7 @@ def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoint
             " a majority of the nodes log every write before it is acknowledged."
         )
     with JobHosts(inventory) as cluster:
-        # No timeout: large checkpoints take long.
+        # There is no timeout, because a large checkpoint can take a long time.
         ask = partial(cluster.ask, timeout=None)
         answers = cluster.on_all(lambda redis: ask(redis, "checkpoint"), hosts)
     taken, failed = {}, {}

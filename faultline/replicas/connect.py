@@ -1,4 +1,4 @@
-"""Say how to read the published counts with any Redis client."""
+"""`fab connect`: show how to read the published counts with any Redis client."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ USER = "reader"
 
 
 class Place(TypedDict):
-    """``enter``: a command that runs another, or a shell, where the Redis is reachable."""
+    """Connection details for a host's Redis.
+
+    ``enter`` is a command prefix that runs a program or shell somewhere Redis is reachable.
+    """
 
     host: str
     socket: str
@@ -28,7 +31,7 @@ class Place(TypedDict):
 
 
 def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Place]:
-    """Return how to reach a host's Redis as a reader. Raises HostError."""
+    """Return the details for a read-only connection to a host's Redis. Raises HostError."""
     folder = inventory.folder(target)
     place: Place = {
         "host": target.name,
@@ -54,7 +57,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
 
 
 def _check(cluster: JobHosts, host: Host, place: Place) -> None:
-    """Raise HostError if the host lacks the password or the socket."""
+    """Raise HostError if the password file or the socket is missing on the host."""
     for test, path in (("-s", place["password_file"]), ("-S", place["socket"])):
         command = f"test {test} {shlex.quote(str(path))}"
         if cluster.connector(host).run(command, check=False).exit_code != 0:
@@ -71,12 +74,12 @@ def _enter(inventory: Inventory, host: Host) -> str:
 
 
 def explain(place: Place, job: str, shell: str) -> str:
-    """Return instructions for redis-cli and Python, with a job as example.
+    """Return connection instructions for redis-cli and Python, using ``job`` as the example.
 
-    ``shell``: a command that opens a root shell on the host, if that is another machine. The
-    password stays in its file: `$(...)` reads it into the shell's environment, where redis-cli
-    finds it. It goes to the socket, because the address of a network namespace leads to another
-    machine if a program outside uses it.
+    For a remote host, ``shell`` is the command that opens a root shell there. The password is never
+    printed. Instead, the shell reads it from its file into an environment variable. The examples
+    use the Unix socket, because outside the network namespace the host's IP address would lead to a
+    different machine.
     """
     first = f"    {shell}\n" if shell else ""
     return f"""\

@@ -1,6 +1,6 @@
-"""`fab merge-counters`: merge replicas into others, directly or through a state file.
+"""`fab merge-counters`: merge counts between replicas, directly or through a state file.
 
-Hosts do the merging. This module carries the state file between them and this machine.
+The merge itself runs on the hosts. This module transfers the state file to and from them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,7 @@ from provision.user_files import user_file
 
 
 class Transfer(TypedDict, total=False):
-    """A state ``file`` that was written from a ``replica``, or merged into ``targets``."""
+    """The result of exporting or importing a state file."""
 
     file: str
     replica: str
@@ -43,7 +43,7 @@ def merge(
         raise UsageError(
             f"No reachable replica has a job named {job!r}. Run `fab jobs` to list them."
         )
-    lines = _between_lines(answer, sources, targets)
+    lines = _merge_lines(answer, sources, targets)
     verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
     return Verdict(verdict, "").result(answer, lines)
 
@@ -85,13 +85,13 @@ def merge_file(
 
 
 def _stored_name(cluster: JobHosts, job: str) -> str:
-    """Return the name under which a job is stored. It has a number if the name was used before."""
+    """Return a job's stored name, which includes a number if the name has been reused."""
     if not job:
         return job
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
 
     spec = finding.find(cluster, job)
-    return spec.name if spec else job  # a state file may have a job that the cluster lacks
+    return spec.name if spec else job  # the job may exist only in the state file
 
 
 @contextmanager
@@ -103,8 +103,8 @@ def _with_file(inventory: Inventory, path: Path) -> Iterator[JobHosts]:
         raise CommandError(f"{error.filename or path}: {error.strerror}") from error
 
 
-def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
-    """Describe a merge between replicas, in lines of text."""
+def _merge_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
+    """Format the result of a merge between replicas."""
     from_, to = format_list(sources), format_list(targets)
     jobs = ", ".join(answer["jobs"]) or "no job yet"
     copied = plural(answer["copied"], "split")
@@ -118,7 +118,7 @@ def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str
     replicas = format_list(dict.fromkeys([*sources, *targets]))
     if answer["agreed"]:
         lines.append(f"The counts on {replicas} are identical.")
-    elif not answer["unreachable"]:  # else nobody knows
+    elif not answer["unreachable"]:  # otherwise we cannot tell
         lines.append(f"The counts on {replicas} differ.")
     return lines
 
@@ -126,9 +126,10 @@ def _between_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str
 def _import_file(
     cluster: JobHosts, path: Path, targets: Sequence[str], job: str
 ) -> dict[str, Answer | HostError]:
-    """Merge a file into the targets, each on its own host. Raises OSError if it cannot be read.
+    """Upload a state file to each target host and merge it into that host's replica.
 
-    Returns by target {"jobs", "copied", "left", "digests": {job: digest}}, or its error.
+    Return each target's error or result, in the form {"jobs", "copied", "left", "digests": {job:
+    digest}}. Raises OSError if the file cannot be read.
     """
     content = path.read_bytes()  # read once, for all hosts
 
@@ -141,7 +142,7 @@ def _import_file(
 
     def merge(host: Host) -> Answer:
         answer = merge_on(host, host.name)
-        for other in cluster.inventory.replicas:  # its archive may have the deltas for the rest
+        for other in cluster.inventory.replicas:  # its archive may hold the remaining deltas
             if answer["left"] and other != host:
                 with suppress(HostError):
                     more = merge_on(other, host.name)
@@ -152,14 +153,14 @@ def _import_file(
 
 
 def _agree(answers: dict[str, Answer]) -> bool:
-    """Return True if all targets hold the same, and everything that is in the file."""
+    """Return True if all targets are identical and contain everything in the state file."""
     states = [answer["digests"] for answer in answers.values()]
     whole = not any(answer["left"] for answer in answers.values())
     return whole and all(state == states[0] for state in states)
 
 
 def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
-    """Describe the merge of a file, in lines of text."""
+    """Format the result of importing a state file."""
     lines = []
     for name, answer in answers.items():
         jobs, copied = ", ".join(answer["jobs"]), plural(answer["copied"], "split")

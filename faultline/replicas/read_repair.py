@@ -1,7 +1,7 @@
-"""`fab read-repair`: compare the replicas, and copy the splits that some of them are missing.
+"""`fab read-repair`: compare the replicas and copy any missing splits between them.
 
-The controller picks a host that reaches all replicas and prints its answer. The comparison runs
-on that host, in wc/replication/read_repair.py.
+The controller finds a host that can reach all replicas and prints its result. The comparison itself
+runs on that host (see wc/replication/read_repair.py).
 """
 
 import json
@@ -26,10 +26,14 @@ from wc.core.records import RepairResult, Side
 
 
 class Repair(RepairResult):
-    """The result of the host that reached most replicas, with the figures of all hosts summed.
+    """The combined result of a read repair.
 
-    ``sides``: the groups of replicas that could be compared. ``silent``: those in no group.
-    ``adopting``: the jobs with manual repair that now adopt their splits.
+    Totals are summed over all hosts that ran the repair. The other fields come from the host that
+    reached the most replicas.
+
+    - ``sides``: the groups of replicas that could be compared with each other.
+    - ``silent``: the replicas that no host could reach.
+    - ``adopting``: the manual-repair jobs that may now adopt splits from the unreachable hosts.
     """
 
     sides: NotRequired[list[list[str]]]
@@ -63,10 +67,10 @@ def read_repair(
 def repair_replicas(
     cluster: JobHosts, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
 ) -> Repair:
-    """Compare the replicas and copy missing dots. Raises HostError.
+    """Compare the replicas and copy any missing splits. Raises HostError.
 
-    A host behind a partition repairs only the replicas that it reaches, so hosts are asked in turn
-    until one reaches all replicas.
+    During a partition, a host can only repair the replicas on its side, so this tries each host in
+    turn until one can reach them all.
     """
     words = ["repair", "--job", job, *(["--check"] if check else [])]
     for name in sources:
@@ -82,12 +86,12 @@ def repair_replicas(
             errors.append(error)
             continue
         asked.append(host)
-        # Deltas that are missing although all replicas answer may be in another host's archive.
+        # If all replicas responded but deltas are still missing, try the next host's archive.
         if not answer["unreachable"] and (check or not answer["left"]):
             break
     if not answers:
         raise errors[0]
-    total: Repair = {**_together(answers), "adopting": []}
+    total: Repair = {**_combine(answers), "adopting": []}
     if total["silent"] and not check:  # a host behind a partition counts its own splits
         gone = json.dumps(dict.fromkeys(total["jobs"], total["silent"]))
         told = cluster.on_all(lambda host: cluster.ask(host, "allow-adoption", stdin=gone), asked)
@@ -96,8 +100,8 @@ def repair_replicas(
     return total
 
 
-def _together(answers: list[RepairResult]) -> Repair:
-    """Return one answer for several hosts, each of which has repaired what it reaches."""
+def _combine(answers: list[RepairResult]) -> Repair:
+    """Combine the repair results from several hosts into one."""
     total = cast(Repair, {**min(reversed(answers), key=lambda one: len(one["unreachable"]))})
     for key in ("missing", "copied", "bytes", "rounds", "lost"):
         total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
@@ -111,7 +115,7 @@ def _together(answers: list[RepairResult]) -> Repair:
 
 
 def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[str, Side]]:
-    """Return the last reading of each job's replicas."""
+    """Merge the readings, keeping the last one for each job and replica."""
     merged: dict[str, dict[str, Side]] = {}
     for reading in readings:
         merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}
@@ -119,7 +123,7 @@ def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[st
 
 
 def unreachable_lines(answer: Repair, verb: str) -> list[str]:
-    """Name the sides of a partition, and the replicas that nobody reaches."""
+    """Return messages that describe any partition or unreachable replicas."""
     lines = []
     if len(sides := answer.get("sides", ())) > 1:
         named = " | ".join(", ".join(side) for side in sides)
@@ -137,7 +141,7 @@ def unreachable_lines(answer: Repair, verb: str) -> list[str]:
 
 
 def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[str]:
-    """Return a line for each replica before a repair, and for each after it."""
+    """Format a table that shows each replica before and after a repair."""
     word = next((row["word"] for row in (*after.values(), *before.values()) if row["word"]), "")
     rows = [[job, "replica", "splits", f'"{printable(word)}"' if word else "", "digest"]]
     for moment, replicas in (("before" if after else "now", before), ("after", after)):
@@ -149,13 +153,13 @@ def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[st
 
 
 def repair_lines(answer: Repair, *, check: bool) -> list[str]:
-    """Describe a read repair, in lines of text."""
+    """Format the result of a read repair."""
     names, seconds, lines = answer["jobs"], answer["seconds"], []
     jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no job yet"
     for job, before in answer.get("before", {}).items():
         lines += _table(job, before, {} if check else answer["after"][job])
     did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
-    if check:  # dots that all replicas have lost cannot be copied
+    if check:  # splits that every replica has lost cannot be copied
         did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
     took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
     compared = f"compared {plural(answer['compared'], 'split')}"
@@ -163,7 +167,7 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
         compared += " (each side separately)"
     lines.append(f"{jobs}: {compared} in {took}, found {answer['missing']:,} missing, {did}")
     lines += unreachable_lines(answer, "repair")
-    # A host of an earlier version does not say the following.
+    # Hosts running an older version do not report the following fields.
     lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
     if lost := answer.get("lost"):
         lines.append(f"The replicas had lost the counts for {plural(lost, 'split')}.")
@@ -185,6 +189,6 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
         )
     if answer["converged"]:
         lines.append("All replicas are identical.")
-    elif not answer["unreachable"]:  # else nobody knows
+    elif not answer["unreachable"]:  # otherwise we cannot tell
         lines.append("The replicas are incomplete." if uncounted else "The replicas differ.")
     return lines

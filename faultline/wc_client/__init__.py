@@ -1,1 +1,1 @@
-"""Run the word count's commands on hosts, and read their answers. Runs on the controller."""
+"""A client for running word count commands on hosts. Runs on the controller."""

@@ -1,4 +1,4 @@
-"""The drift between a job's replicas: which splits each one misses, and who has mended that."""
+"""Work out which splits each replica is missing, and summarize the repairs made so far."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from wc.core.records import JobFacts
 
 
 def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
-    """Return how many splits each replica lacks that another has, from the hosts' facts of a job.
+    """Return how many splits each replica is missing compared with the other replicas.
 
-    Hosts of an earlier version do not tell their dots, and are left out.
+    Hosts running an older version do not report which splits they have, so they are left out.
     """
     jobs = {host: job for host, job in jobs.items() if "dots" in job}
     anywhere: dict[str, int] = defaultdict(int)
     for job in jobs.values():
-        # A commit that is under way is in no earlier reading.
+        # Compare with the earlier reading, so that in-flight commits do not count as missing.
         for origin, dots in (job.get("earlier_dots") or job["dots"]).items():
             anywhere[origin] |= _bits(dots)
     return {
@@ -34,20 +34,23 @@ def _bits(packed: str) -> int:
 
 
 def missing_text(splits: Mapping[str, int]) -> str:
-    """Return `h1 misses 3 splits, h2 misses 1`; "" if none is missing."""
+    """Return a summary like `h1 is missing 3 splits, h2 is missing 1`, or "" if all are in sync."""
     behind = [(host, number) for host, number in splits.items() if number]
     first = [f"{host} is missing {plural(number, 'split')}" for host, number in behind[:1]]
     return ", ".join(first + [f"{host} is missing {number:,}" for host, number in behind[1:]])
 
 
 def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
-    """Return {"host", "process", "action", "replica", "splits"} (wc/core/repairs.py), from each
-    host's facts or outcome of a job."""
+    """Collect a job's repair records from all hosts.
+
+    Each record has the keys "host", "process", "action", "replica" and "splits" (see
+    wc/core/repairs.py).
+    """
     return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]
 
 
 def repair_texts(rows: Sequence[Answer]) -> list[str]:
-    """Say who adopted or copied what, in one text for each process and action."""
+    """Summarize which splits were adopted or copied, with one line per process and action."""
     done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for row in rows:
         names = {"read-repair": "read repair", "repair": "background repair", "import": "import"}

@@ -1,7 +1,7 @@
-"""A temporary file on a host, through which a command there and the controller exchange large data.
+"""Temporary files for transferring large amounts of data between the controller and a host.
 
-The file is in a folder of the workers' user, who could replace it by a link at any moment. So it is
-written, read and removed as that user, never as root.
+The worker user owns the directory and could replace a file with a symlink at any time. The files
+are therefore always written, read and removed as that user, never as root.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ class HostFile:
 
 @contextmanager
 def host_file(cluster: JobHosts, host: Host, purpose: str) -> Iterator[HostFile]:
-    """Yield a file at a path that nobody else uses; remove it at the end, also after a failure."""
+    """Yield a uniquely named temporary file on a host, and remove it afterwards."""
     path = f"{cluster.inventory.folder(host)}/jobs/{purpose}-{secrets.token_hex(4)}.tmp"
     file = HostFile(cluster.connector(host), cluster.inventory.worker_user, path)
     try:
         yield file
     finally:
-        # Also remove what a killed program was writing. If the host does not answer, an earlier
-        # error already says so.
+        # Also remove partial files left by a killed command. If the host is unreachable, an earlier
+        # error has already reported that.
         with contextlib.suppress(ConnectorError):
             command = f"rm -f {path} {path}.part {path}.*.new"
             file.connector.run(command, user=file.user, timeout=REMOVE_SECONDS)

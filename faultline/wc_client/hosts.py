@@ -1,7 +1,7 @@
-"""Run `python -m wc ...` on the hosts of a cluster, and read the answers, which are JSON.
+"""Run `python -m wc ...` on a cluster's hosts and parse the JSON output.
 
-Jobs live on the hosts. The programs run as the workers' user; the controller needs no connection
-to Redis and holds no password.
+All job state lives on the hosts. The commands run there as the worker user, so the controller does
+not need a Redis connection or password.
 """
 
 from __future__ import annotations
@@ -24,19 +24,18 @@ from provision.named_inventory import require_counting
 if TYPE_CHECKING:  # slow to import
     from wc.jobs.spec import JobSpec
 
-#: An answer of a host that has no record in wc/core/records.py.
+#: A response that has no dedicated type in wc/core/records.py.
 Answer = dict[str, Any]
 T = TypeVar("T")
 
-#: Timeout of an ordinary answer in seconds. Commands that may take long, such as a recount, have
-#: none.
+#: The default command timeout. Long-running commands, such as a recount, have no timeout.
 ANSWER_SECONDS = 120.0
-#: argparse's exit code. `python -m wc` exits with 1 after all other errors.
+#: argparse's exit code for usage errors. `python -m wc` exits with 1 for all other errors.
 UNKNOWN_COMMAND = 2
 
 
 class HostError(ConnectorError):
-    """A host is unreachable or refused a command; the message names the host and the reason."""
+    """A host is unreachable, or a command failed on it."""
 
     def __init__(self, host: str, reason: object, exit_code: int | None = None) -> None:
         self.is_outdated = exit_code == UNKNOWN_COMMAND
@@ -45,9 +44,9 @@ class HostError(ConnectorError):
 
 
 class JobHosts(Hosts):
-    """The hosts of a cluster, with methods that run `python -m wc` commands there.
+    """Connections to a cluster's hosts, with methods for running `python -m wc` commands.
 
-    Raises UsageError if the cluster does not count, unless it `may_only_run`.
+    Raises UsageError if word counting is disabled, unless `may_only_run` is set.
     """
 
     def __init__(self, inventory: Inventory, *, may_only_run: bool = False) -> None:
@@ -62,9 +61,9 @@ class JobHosts(Hosts):
         stdin: str | None = None,
         timeout: float | None = ANSWER_SECONDS,
     ) -> Any:
-        """Return the answer of ``python -m wc WORDS`` on one host. Raises HostError.
+        """Run ``python -m wc WORDS`` on a host and return its parsed output.
 
-        The command runs as the workers' user. `timeout` is in seconds.
+        The command runs as the worker user. `timeout` is in seconds. Raises HostError on failure.
         """
         connector = self.connector(host)
         try:
@@ -80,7 +79,7 @@ class JobHosts(Hosts):
         return json.loads(result.stdout.splitlines()[-1])
 
     def stream(self, host: Host, *words: str) -> Iterator[Answer]:
-        """Yield the answers of a command that gives many, as they arrive. Raises HostError."""
+        """Run a command and yield each JSON object as it is printed. Raises HostError."""
         connector = self.connector(host)
 
         def lines() -> Iterator[str]:
@@ -101,9 +100,10 @@ class JobHosts(Hosts):
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
     ) -> dict[str, T | HostError]:
-        """Call `work(host)` for these hosts, or all; return results by name, in order.
+        """Call `work(host)` for each host (all by default), and return the results by host name.
 
-        The result of a host with a ConnectorError is a HostError. Raises any other exception.
+        A ConnectorError is returned as a HostError in place of that host's result. Any other
+        exception is raised.
         """
         results: dict[str, T | HostError] = {}
         for name, result in self.each(work, hosts).items():
@@ -116,19 +116,22 @@ class JobHosts(Hosts):
         return results
 
     def ask_each(self, hosts: Iterable[Host], *words: str, **options: Any) -> dict[str, Any]:
-        """Return each host's answer or HostError, by name. Raises HostError if none answers."""
+        """Run a command on each host, and return its result or HostError by host name.
+
+        Raises HostError if the command fails on every host.
+        """
         results = self.on_all(lambda host: self.ask(host, *words, **options), hosts)
         if all(isinstance(result, HostError) for result in results.values()):
             results_or_raise(results)
         return results
 
     def origins(self, spec: JobSpec) -> list[Host]:
-        """Return a job's origins, without hosts that were removed from the inventory."""
+        """Return the hosts that enqueue a job's splits, skipping any no longer in the inventory."""
         by_name = {host.name: host for host in self.inventory.hosts}
         return [by_name[name] for name in spec.origins if name in by_name]
 
     def first(self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None) -> T:
-        """Ask hosts in turn for a first answer. Raises the first HostError if none gives one."""
+        """Try `work` on each host until it succeeds. If all fail, raise the first HostError."""
         failed: HostError | None = None
         for host in self.inventory.hosts if hosts is None else hosts:
             try:
@@ -149,9 +152,9 @@ class JobHosts(Hosts):
 
 
 def _failure(host: Host, result: ShellResult) -> HostError:
-    """Return the error of a program that failed on a host, with the remedy if one is known."""
+    """Build the HostError for a failed command, suggesting a fix if the cause is known."""
     text = result.stderr.strip() or f"The command failed with exit code {result.exit_code}."
-    if text.startswith("Traceback"):  # only its last line is of use to people
+    if text.startswith("Traceback"):  # only the last line is useful to the user
         text = text.splitlines()[-1]
     known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}
     return HostError(host.name, known.get(result.exit_code, text), result.exit_code)

@@ -1,6 +1,7 @@
-"""Run `python -m wc` on a host of this machine, by the host's fork server (wc/cli/fork_server.py).
+"""Run `python -m wc` on a local host through its fork server (wc/cli/fork_server.py).
 
-Any other way needs a shell, `runuser` and a new Python, which take longer than most commands.
+This avoids starting a shell, `runuser` and a new interpreter, which together take longer than most
+commands do.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from wc.cli import fork_client
 
 
 class NoServer(Exception):
-    """The host is not on this machine, or no server of this version answers. Nothing has begun."""
+    """The command was not started, because no compatible local fork server is available."""
 
 
 def run(
@@ -30,11 +31,13 @@ def run(
     stdin: str | None,
     timeout: float | None,
 ) -> ShellResult:
-    """Run a command to its end, as the workers' user. Raises NoServer, CommandTimedOut,
-    ConnectionFailed."""
+    """Run a command as the worker user and wait for it to finish.
+
+    Raises NoServer, CommandTimedOut or ConnectionFailed.
+    """
     content = (stdin or "").encode()
     with unnamed_file(content) as source, unnamed_file() as output, unnamed_file() as errors:
-        with _begun(inventory, connector, words, source, output, errors) as server:
+        with _started(inventory, connector, words, source, output, errors) as server:
             server.settimeout(timeout)
             try:
                 code, reason = _end(server)
@@ -45,13 +48,15 @@ def run(
 
 
 def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str]:
-    """Yield the lines of a command's output as they come; closing the generator kills the command.
-    Raises NoServer, CommandFailed, ConnectionFailed."""
+    """Yield a command's output line by line. Closing the generator kills the command.
+
+    Raises NoServer, CommandFailed or ConnectionFailed.
+    """
     reading, writing = os.pipe()
     with ExitStack() as stack:
         lines = stack.enter_context(open(reading, encoding="utf-8", errors="replace"))
         with open(writing, "wb") as output, unnamed_file() as source:
-            begun = _begun(inventory, connector, words, source, output, output)
+            begun = _started(inventory, connector, words, source, output, output)
             server = stack.enter_context(begun)
         last = ""
         for line in lines:
@@ -64,11 +69,14 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
 
 
 @contextmanager
-def _begun(
+def _started(
     inventory: Inventory, connector: Connector, words: list[str], *files: BinaryIO
 ) -> Iterator[socket.socket]:
-    """Begin a command with these files as standard input, output and error, and yield its server.
-    The command is killed at the end of the context, and when the connector closes."""
+    """Start a command and yield the socket connected to the fork server.
+
+    `files` are the command's stdin, stdout and stderr. The command is killed when the context exits
+    or the connector is closed.
+    """
     if not isinstance(connector, LoopbackConnector):
         raise NoServer
     folder = inventory.folder(connector.host)
@@ -87,7 +95,7 @@ def _begun(
 
 
 def _end(server: socket.socket) -> tuple[int, str]:
-    """Wait for the end of a command. Return its exit code, and the reason if it was killed."""
+    """Wait for a command to finish. Return its exit code and, if it was killed, a message."""
     with suppress(ConnectionError):
         if code := server.recv(1):
             return code[0], ""

@@ -1,5 +1,6 @@
-"""The agent, which runs on each host as root: it injects faults, and starts and stops programs.
+"""The agent, which runs as root on each host to inject faults and to start and stop programs.
 
 The controller sends one request (protocol.py) and reads the reply (provision/connect/agent.py). The
-agent must heal broken hosts, so all but snapshot.py needs only the standard library and `cgroups`.
+agent has to work on broken hosts, so apart from snapshot.py it depends only on the standard library
+and `cgroups`.
 """

@@ -1,7 +1,8 @@
-"""`python -m provision.agent FOLDER`: read one request from standard input, and print the reply.
+"""`python -m provision.agent FOLDER`: read one request from standard input and print the reply.
 
-A request that returns an iterator gets one reply per item. After an error the exit code is 1, and
-the message also goes to standard error, for the shell scripts of `provision` and `destroy`.
+A request that returns an iterator gets one reply per item. On error, the agent exits with 1 and
+also writes the message to standard error, where the `provision` and `destroy` shell scripts expect
+it.
 """
 
 import json

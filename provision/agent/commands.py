@@ -1,4 +1,4 @@
-"""Run the system's programs, such as iptables and mount, without a shell."""
+"""Run system commands, such as iptables and mount, without a shell."""
 
 import os
 import signal
@@ -9,10 +9,10 @@ COMMAND_SECONDS = 20.0
 
 
 def run(*words: object, stdin: str = "", limited: bool = True, **options: Any) -> str:
-    """Return a program's output. Raises OSError with its message if it fails.
+    """Run a command and return its output. Raises OSError if the command fails.
 
-    If it is `limited`, it is killed after COMMAND_SECONDS together with everything that it started,
-    and TimeoutError is raised. Other options go to `subprocess.Popen`.
+    If `limited` is set, the command and its children are killed after COMMAND_SECONDS, and
+    TimeoutError is raised. Other options are passed to `subprocess.Popen`.
     """
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     options |= pipes | {"errors": "replace", "start_new_session": limited}
@@ -35,8 +35,8 @@ def run(*words: object, stdin: str = "", limited: bool = True, **options: Any) -
 
 
 def empty_folder(folder: str, uid: int, gid: int) -> None:
-    """Delete a folder's content as its user, who could have planted links for root to follow."""
-    # A cluster's only user is not allowed to change its groups.
+    """Empty a directory as the given user, so that root never follows a planted symlink."""
+    # In a single-user cluster, changing the supplementary groups is not permitted.
     user: dict[str, Any] = {"user": uid, "group": gid, "extra_groups": []}
     options = {} if uid == os.geteuid() else user
     run("find", ".", "-mindepth", "1", "-delete", cwd=folder, limited=False, **options)

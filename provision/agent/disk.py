@@ -1,8 +1,10 @@
-"""A host's own disk: an ext4 image on a loop device, with the host's data.
+"""Manage a host's dedicated disk, a loop-mounted ext4 image that holds the host's data.
 
-FOLDER/disk.img is mounted at FOLDER/disk, and each folder in ON_DISK links there. So while it
-is not mounted, no program can start without its data. Each step may be killed and repeated: a
-folder's data are in the image unless FOLDER has a real folder of that name.
+FOLDER/disk.img is mounted at FOLDER/disk, and each directory in ON_DISK is a symlink into it. While
+the image is unmounted the links dangle, so no program can start without its data.
+
+Every step is safe to interrupt and retry. A directory's data is in the image unless FOLDER contains
+a real directory with that name.
 """
 
 import fcntl
@@ -20,12 +22,13 @@ from provision.agent.files import opened, sync
 from provision.agent.layout import ON_DISK
 from provision.agent.protocol import Request
 
-#: `discard` keeps the image sparse. `noinit_itable` keeps the kernel from writing it by itself.
+#: `discard` keeps the image sparse. `noinit_itable` prevents background writes by the kernel.
 OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"
-#: The share of a new image that data may take; ext4 needs some for itself.
+#: The fraction of a new image that is available for data, allowing for ext4's overhead.
 ROOM = 0.8
 RELEASE_SECONDS = 30.0
-#: Copying data may take any time, and a program that outlives us must keep the disk's lock.
+#: Copying can take arbitrarily long, and a command that outlives us must keep holding the disk
+#: lock.
 run = partial(commands.run, limited=False, close_fds=False)
 
 
@@ -41,7 +44,7 @@ class ManageDisk(Request[None]):
 
 
 class Disk:
-    """Methods raise OSError."""
+    """A host's disk image and its mount point. Methods raise OSError on failure."""
 
     def __init__(self, folder: str) -> None:
         self.folder = Path(os.path.realpath(folder))
@@ -56,9 +59,9 @@ class Disk:
             yield
 
     def device(self) -> Path | None:
-        """Return the folder below /sys of the device that is mounted; None if none is.
+        """Return the mounted device's directory in /sys, or None if nothing is mounted.
 
-        Raises OSError if that is not this image.
+        Raises OSError if something other than this image is mounted.
         """
         if not os.path.ismount(self.point):
             return None
@@ -71,12 +74,12 @@ class Disk:
         return device
 
     def check(self) -> None:
-        """Fail unless the image is mounted and holds all data."""
+        """Raise OSError unless the image is mounted and holds all of the host's data."""
         if not (self.device() and all((self.folder / name).is_symlink() for name in ON_DISK)):
             raise OSError("This host's data is not on a dedicated disk. Run `fab provision`.")
 
     def make(self, size: int) -> None:
-        """Check that the data would fit. Create and mount an image, unless there is one."""
+        """Check that the data fits in `size` bytes, then create and mount the image if needed."""
         there = [f"{self.folder / name}/" for name in ON_DISK if (self.folder / name).exists()]
         used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
         if self._size() != size and used > size * ROOM:
@@ -99,7 +102,7 @@ class Disk:
             raise
 
     def take_copy(self) -> None:
-        """Replace the image by the copy in one step."""
+        """Atomically replace the image with its copy."""
         sync(self.copy)
         self.copy.replace(self.image)
         sync(self.folder)
@@ -119,8 +122,11 @@ class Disk:
             self.point.rmdir()
 
     def move(self, size: int) -> None:
-        """Move the data to an image of this size, or off the image for 0. No program may run."""
-        self.folder.chmod(0o700)  # no other user may put links in the way of root's copies
+        """Move the data into an image of the given size, or out of the image if `size` is 0.
+
+        All programs must be stopped first.
+        """
+        self.folder.chmod(0o700)  # stop other users from planting symlinks while root copies
         try:
             if self._exists() and self._size() != size:
                 self._move_out()
@@ -164,7 +170,7 @@ class Disk:
         sync(self.folder)
         self._clear(self._aside)
         self.unmount()
-        self.point.symlink_to(".")  # programs may have stored their folder's path without links
+        self.point.symlink_to(".")  # programs may have saved the resolved path to their data
         self.copy.unlink(missing_ok=True)
         self.image.unlink(missing_ok=True)
 
@@ -182,7 +188,7 @@ class Disk:
             if self.point.is_symlink():
                 self.point.unlink()
             self.point.mkdir(exist_ok=True)
-            # If the image still has a device, `mount` takes that one: so it is never mounted twice.
+            # `mount` reuses the image's loop device if it has one, so it is never mounted twice.
             run("mount", "-t", "ext4", "-o", OPTIONS, self.image, self.point)
 
     def _exists(self) -> bool:
@@ -192,7 +198,7 @@ class Disk:
         return self.image.stat().st_size if self.image.exists() else None
 
     def _is_ours(self, device: Path) -> bool:
-        with suppress(OSError):  # it is no loop device, or a free one
+        with suppress(OSError):  # not a loop device, or not in use
             file = (device / "loop/backing_file").read_text().removesuffix("\n")
             return file.removesuffix(" (deleted)") == str(self.image)
         return False

@@ -8,7 +8,7 @@ from pathlib import Path
 
 @contextmanager
 def opened(path: Path) -> Iterator[int]:
-    """Yield a read-only descriptor. Unlike `open`, this also works for a folder."""
+    """Yield a read-only file descriptor. Unlike `open`, this also works for directories."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         yield descriptor
@@ -29,4 +29,4 @@ def replace(path: Path, text: str, *, durably: bool = True) -> None:
         sync(new)
     new.replace(path)
     if durably:
-        sync(path.parent)  # the new name is safe only once its folder is on disk
+        sync(path.parent)  # the rename is only durable once the directory is synced

@@ -1,4 +1,4 @@
-"""Tell provisioning what is running on this host."""
+"""Report what is running on this host, for use during provisioning."""
 
 import os
 from collections.abc import Mapping, Sequence
@@ -14,7 +14,7 @@ from provision.agent.protocol import Request
 
 
 class Inspection(TypedDict):
-    """See the fields of these names in provision/host/gathering/facts.py."""
+    """The host's runtime state. The fields are documented in provision/host/gathering/facts.py."""
 
     programs: dict[str, str] | None
     faults: list[ActiveFault]
@@ -23,7 +23,10 @@ class Inspection(TypedDict):
 
 
 class Inspect(Request[Inspection]):
-    """Look for listeners on the host's `address` at these `ports`. `checks`: see `AwaitReady`."""
+    """Report the host's programs, its faults, and any listeners on `address` and `ports`.
+
+    See `AwaitReady` for the format of `checks`.
+    """
 
     checks: Mapping[str, str]
     address: str
@@ -33,7 +36,7 @@ class Inspect(Request[Inspection]):
         states = None
         with suppress(OSError, ValueError):
             pid = int(Path(folder, "run/supervisord.pid").read_text())
-            # If the host's namespace has been created again, its programs are in the old one.
+            # If the host's namespace was recreated, its programs are still in the old one.
             if os.readlink(f"/proc/{pid}/ns/net") == os.readlink("/proc/self/ns/net"):
                 programs = supervisord.programs(folder)
                 states = {supervisord.full_name(one): one["statename"] for one in programs}

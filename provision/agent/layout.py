@@ -1,6 +1,6 @@
 """Names that provisioning and the agent must agree on."""
 
-#: supervisord's group of the workers that run only while a stream needs them.
+#: The supervisord group for workers that only run while a stream needs them.
 EXTRA_WORKERS = "extra-workers"
-#: The folders that a host's own disk holds.
+#: The directories that are stored on a host's dedicated disk.
 ON_DISK = ("redis", "sentinel", "jobs", "programs")

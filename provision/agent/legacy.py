@@ -1,7 +1,7 @@
-"""The `python -m faults.host...` commands of earlier versions, in terms of today's requests.
+"""Backward compatibility for the `python -m faults.host...` commands from older versions.
 
-Hosts still provide them (provision/build/wheels.py), because the timers and records of faults that
-were started before an upgrade call them. Nothing in this version does.
+Hosts still provide these commands (see provision/build/wheels.py) because faults injected before an
+upgrade need them in order to heal. The current version does not use them.
 """
 
 import json
@@ -25,7 +25,7 @@ from provision.agent.records.records import Record, Records
 
 
 class ShellFault(Fault):
-    """A fault as three shell commands. The output of `look` is the others' $FAULT_BEFORE."""
+    """A fault defined by shell commands. `do` and `undo` get `look`'s output as $FAULT_BEFORE."""
 
     look: str = ":"
     do: str = ":"
@@ -47,7 +47,7 @@ def _shell(command: str, before: str) -> str:
 
 
 def main(module: str) -> None:
-    """Run the command line of `python -m faults.host.MODULE`, or of `wc.driver.scaler`."""
+    """Emulate `python -m faults.host.MODULE` or `python -m wc.driver.scaler`."""
     if module in ("reaper", "prepare", "view", "scaler"):
         name = "isolation" if module == "view" else module
         runpy.run_module(f"provision.agent.programs.{name}", run_name="__main__")

@@ -14,9 +14,10 @@ LISTENING = "0A"
 
 
 def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
-    """Return the address, process and working directory of each socket that is in the port's way.
+    """Return the address, process and working directory of each listener that occupies a port.
 
-    A process that is exiting still has its socket but no working directory, so we wait for it.
+    An exiting process still holds its socket but has no working directory, so we wait for it to go
+    away.
     """
     deadline = time.monotonic() + ENDING_SECONDS
     while True:
@@ -31,7 +32,7 @@ def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
 
 
 def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
-    """Return the address and the user's number of each listening socket, by its name in /proc."""
+    """Map each listening socket's name in /proc to its address and its owner's UID."""
     number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
     names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
     found = {}
@@ -45,11 +46,11 @@ def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
 
 
 def _holder(socket: str) -> tuple[str, str] | None:
-    """Return a process that has the socket, and its working directory, if we can see one."""
+    """Return the process that owns a socket and its working directory, or None if not visible."""
     for process in processes.all_processes():
         with suppress(OSError):  # it has exited, or belongs to another user
             owner = os.stat(folder := f"/proc/{process.pid}")
-            # A container's root may look into a process only as its user.
+            # In a container, root has to switch to a process's user in order to inspect it.
             is_visible = os.access(f"{folder}/cwd", os.F_OK)
             with nullcontext() if is_visible else users.acting_as(owner.st_uid, owner.st_gid):
                 if socket in map(_link, Path(folder, "fd").iterdir()):
@@ -58,6 +59,6 @@ def _holder(socket: str) -> tuple[str, str] | None:
 
 
 def _link(path: Path) -> str:
-    with suppress(FileNotFoundError):  # it was closed meanwhile
+    with suppress(FileNotFoundError):  # it has since been closed
         return os.readlink(path)
     return ""

@@ -10,16 +10,16 @@ from collections.abc import Sequence
 from provision.agent import users
 from provision.agent.protocol import Request
 
-#: Handshakes for each round trip, and the seconds between their starts. They may overlap.
+#: The number of handshakes per measurement, and the interval between them. They may overlap.
 TRIES, PAUSE_SECONDS = 7, 0.02
 
 
 class Probe(Request[dict[str, str]]):
-    """Connect to all `targets` (ADDRESS:PORT) at once, for at most `seconds`, and send nothing.
+    """Try to connect to all `targets` (ADDRESS:PORT) in parallel, with a timeout of `seconds`.
 
-    Return "" for each that accepts, and otherwise the name of the error, such as "ECONNREFUSED".
-    The workers' `user` connects, so that the same firewall rules apply. A host without a firewall
-    lists its cut connections in the folder `cuts`.
+    The result maps each target to "" on success, or to an error name such as "ECONNREFUSED". No
+    data is sent. The connections are made as the worker `user`, so that the same firewall rules
+    apply. On a host with no firewall, `cuts` is the directory that lists the blocked connections.
     """
 
     targets: Sequence[str]
@@ -34,14 +34,14 @@ class Probe(Request[dict[str, str]]):
 
 
 def describe(error: str) -> str:
-    """Return the text for an error's name."""
+    """Convert an errno name to a human-readable message."""
     if error == "ETIMEDOUT":
         return "no answer"
     return os.strerror(getattr(errno, error)) if hasattr(errno, error) else error
 
 
 def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int]:
-    """Return 0 or an error number for each target that answers in time."""
+    """Connect to the targets, and return 0 or an errno for each one that responds in time."""
     codes: dict[str, int] = {}
     waiting = selectors.DefaultSelector()
     cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}
@@ -69,16 +69,17 @@ def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int
 
 
 class MeasureRoundTrips(Request[dict[str, float | None]]):
-    """Time TCP handshakes with each ADDRESS:PORT. A refusal takes one round trip too.
+    """Time TCP handshakes with each ADDRESS:PORT. A refused connection also takes one round trip.
 
-    Return the median in ms, or None for a target that does not answer within `seconds`.
+    Return each target's median time in milliseconds, or None if it does not respond within
+    `seconds`.
     """
 
     targets: Sequence[str]
     seconds: float
 
     def run(self, folder: str) -> dict[str, float | None]:
-        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - a probe needs neither
+        from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - Probe does not need it
         from statistics import median  # noqa: PLC0415
 
         with ThreadPoolExecutor(TRIES * len(self.targets)) as pool:

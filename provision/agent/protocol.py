@@ -46,18 +46,18 @@ class RequestError(Exception):
 
 @dataclass_transform(kw_only_default=True)
 class Message:
-    """Like a dataclass with JSON values. Importing `dataclasses` would slow down every call."""
+    """A dataclass-like container for JSON values that avoids the slow `dataclasses` import."""
 
     def __init__(self, **arguments: Any) -> None:
         vars(self).update(arguments)
 
 
 class Request(Message, Generic[R]):
-    #: False if a copy of the agent that the controller has sent along may run it.
+    #: True if only the installed agent may run this request, not a copy sent by the controller.
     needs_installed_agent: ClassVar[bool] = False
 
     def run(self, folder: str) -> R:
-        """Carry out the request on the host whose data folder is `folder`."""
+        """Execute the request on the host whose data directory is `folder`."""
         raise NotImplementedError
 
     def timeout(self) -> float:
@@ -74,7 +74,7 @@ def encode(message: Message) -> dict[str, Any]:
 
 
 def decode(encoded: dict[str, Any]) -> Any:
-    """Return the message that `encode` describes. Raises RequestError if it is unknown here."""
+    """Decode a message produced by `encode`. Raises RequestError if it is not supported."""
     action, arguments = encoded["action"], encoded["arguments"]
     module = next((module for module, names in MESSAGES.items() if action in names), None)
     kind = getattr(import_module(f"provision.agent.{module}"), action) if module else None

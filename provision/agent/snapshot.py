@@ -1,7 +1,7 @@
-"""Take snapshots of this host, for `fab status` and the dashboard.
+"""Take snapshots of this host for `fab status` and the dashboard.
 
-This is the only part of the agent that uses the host's other packages. It imports them late,
-because the controller imports this module too, and hosts of earlier versions lack some of them.
+This is the only part of the agent that uses the host's other packages. It imports them lazily,
+because the controller also imports this module, and some of them are missing on older hosts.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ from provision.agent.records.records import Records
 if TYPE_CHECKING:
     from wc.core.records import HostState, JobFacts, Snapshot
 
-#: Least time between two readings of a running job, and the age of the oldest fault that is told.
+#: The minimum time between two readings of a running job, and how far back to report faults.
 BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
 LOG_LINES, LOG_BYTES = 20, 1 << 16
-#: Texts of supervisord's log lines from which restarts are counted, and lines to keep.
+#: The supervisord log lines that are used to count restarts, and how many of them to keep.
 MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
 STARTS = 100_000
 
 
 class TakeSnapshots(Request[Any]):
-    """Yield a snapshot `every` so many seconds, or a single one for 0.
+    """Yield snapshots at an interval of `every` seconds, or just one if `every` is 0.
 
-    It describes the named `job`, or the latest for "". `format` is the controller's version of the
-    word count's commands (wc/core/versions.py).
+    The snapshots describe `job`, or the latest job if it is empty. `format` is the version of the
+    word count command format that the controller uses (see wc/core/versions.py).
     """
 
     counting: bool
@@ -65,7 +65,7 @@ class TakeSnapshots(Request[Any]):
 class Observer:
     def __init__(self, request: TakeSnapshots, folder: str) -> None:
         self._request, self._folder = request, Path(folder)
-        # The rules that cut links apply to the workers' user, so Redis is read as that user.
+        # The firewall rules for --links apply to the worker user, so read Redis as that user.
         self._worker = users.ids(request.probe.user)
         self._read = {log: log.stat().st_size for log in self._logs()}
         # Read supervisord's log from its beginning, to count all restarts.
@@ -78,10 +78,10 @@ class Observer:
         again_at = time.time() + BETWEEN_SECONDS
         reaches = request.probe.run(folder := str(self._folder))
         if (earlier := state["job"]) and not earlier["published"]:
-            # Hosts are not read at the same moment. A split is missing on a replica only if its
-            # later reading lacks what the earlier one of another has.
+            # Hosts are not read at exactly the same time, so take two readings. A split only counts
+            # as missing if it is in one replica's first reading but not in another's second.
             again_at = max(again_at, time.time())
-            again_at += -again_at % BETWEEN_SECONDS  # mostly the same moment on all hosts
+            again_at += -again_at % BETWEEN_SECONDS  # usually aligns the readings across hosts
             time.sleep(max(0.0, again_at - time.time()))
             processes, state = self._processes(), self._state()
             if state["job"] and state["job"]["name"] == earlier["name"]:
@@ -105,7 +105,7 @@ class Observer:
         }
 
     def _processes(self) -> list[dict[str, Any]]:
-        """Return supervisord's records, each with its "usage"; [] while it does not answer."""
+        """Return supervisord's programs with a "usage" key added, or [] if it is not responding."""
         try:
             infos = supervisord.programs(str(self._folder))
         except OSError:
@@ -115,7 +115,7 @@ class Observer:
         return [info | {"usage": self._usage(info["pid"])} for info in infos]
 
     def _usage(self, pid: int) -> dict[str, float | None]:
-        """Return a process' resident bytes, and percent of one core since the last reading."""
+        """Return a process's resident memory in bytes and its CPU usage since the last reading."""
         import psutil
 
         try:
@@ -138,7 +138,7 @@ class Observer:
             if mismatch := controller_mismatch():
                 raise ValueError(mismatch)
             with users.acting_as(*self._worker):
-                # The fork server saves the import of Redis' client, which pays only if repeated.
+                # For a single snapshot, the fork server is faster than importing the Redis client.
                 if not self._request.every and (line := self._ask_fork_server(path)):
                     return cast("HostState", json.loads(line))
                 from wc.backends.modes import own_replica
@@ -147,14 +147,14 @@ class Observer:
 
                 with closing(own_replica(config := load(path))) as replica:
                     return status(config, replica, self._request.job)
-        except Exception as error:  # still show the host's processes: they tell what is wrong
+        except Exception as error:  # still report the processes, which may show what is wrong
             return {"reachable": False, "error": str(error), "job": None}
 
     def _ask_fork_server(self, config: Path) -> bytes:
-        """Return its answer; b"" if there is none."""
+        """Fetch the host's state from the fork server. Return b"" if it is unavailable."""
         from wc.cli import fork_client
 
-        if not hasattr(fork_client, "begin"):  # an earlier version
+        if not hasattr(fork_client, "begin"):  # an older version
             return b""
         words = ["state", "--config", str(config), "--job", self._request.job]
         identity = fork_client.identity(self._worker[0], sys.prefix)
@@ -168,7 +168,7 @@ class Observer:
                 return answer.readline()
 
     def _work(self) -> dict[str, Any] | None:
-        """Return the workers' logs; None on a host of an earlier version, which keeps none."""
+        """Return the workers' activity logs, or None on older hosts, which do not keep them."""
         with suppress(ImportError):
             from wc.core import work_log
 
@@ -192,7 +192,7 @@ class Observer:
         return sorted((self._folder / "log").glob("*.log"))
 
     def _log(self) -> list[str]:
-        """Return the lines that were logged after the last call, LOG_LINES at most."""
+        """Return up to LOG_LINES lines that have been logged since the last call."""
         lines: list[str] = []
         for path in self._logs():
             with suppress(FileNotFoundError), path.open("rb") as log:  # it is being rotated

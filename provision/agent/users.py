@@ -1,4 +1,4 @@
-"""Drop root's privileges for a moment, so that file permissions and firewall rules apply."""
+"""Temporarily drop root privileges, so that file permissions and firewall rules apply."""
 
 import os
 import pwd

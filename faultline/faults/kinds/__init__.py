@@ -1,1 +1,1 @@
-"""The kinds of faults, each with its `Kind` and its operation. Runs on the controller."""
+"""The definition and command for each kind of fault. Runs on the controller."""

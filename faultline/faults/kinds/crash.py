@@ -1,4 +1,4 @@
-"""crash-worker: makes a worker die at a crash point, a named place of its code."""
+"""`fab crash-worker`: make a worker crash at a named point in its code."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from random import Random
 
 from faultline.faults.answers import Begun, Ended
 from faultline.faults.injection import begin, end
-from faultline.faults.kind import FaultPlan, Kind, Strike, aside
+from faultline.faults.kind import FaultPlan, Kind, Strike, fork_rng
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.agent.faults.word_count import ArmCrashPoint
@@ -27,7 +27,8 @@ POINTS = (
     "before-ack-handled",
     "before-exit",
 )
-#: The points that every job reaches. Others need another commit method, or a worker that stops.
+#: The crash points that every job reaches. The rest are only reached with a different commit
+#: method, or when a worker shuts down.
 REACHED = [
     at for at in POINTS if at not in ("between-increments", "after-increments", "before-exit")
 ]
@@ -35,11 +36,11 @@ REACHED = [
 
 def _draw(rng: Random, _: Inventory) -> str:
     at = rng.choice(POINTS)
-    return f"--at {at if at in REACHED else aside(rng).choice(REACHED)}"
+    return f"--at {at if at in REACHED else fork_rng(rng).choice(REACHED)}"
 
 
-def _strikes(connector: Connector, folder: str) -> set[Strike]:
-    """Return the lines that workers have logged before they died (wc/worker/crash_points.py)."""
+def _logged_crashes(connector: Connector, folder: str) -> set[Strike]:
+    """Find the crashes that the workers have logged (see wc/worker/crash_points.py)."""
     command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
     lines = connector.run(command).stdout.splitlines()
     return {Strike(line.partition(".")[0], line.partition(":")[2]) for line in lines}
@@ -47,7 +48,7 @@ def _strikes(connector: Connector, folder: str) -> set[Strike]:
 
 CRASH_WORKER = Kind(
     "crash-worker", "crashes", "worker", ends="crash-worker --off", lasts=True, drawn_as="crash",
-    draw=_draw, strikes=_strikes,
+    draw=_draw, strikes=_logged_crashes,
 )  # fmt: skip
 
 

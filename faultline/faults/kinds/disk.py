@@ -1,4 +1,4 @@
-"""power-cut and fill-disk: faults of a whole host, which needs a disk of its own for them."""
+"""`fab power-cut` and `fab fill-disk`: host-wide faults that require a dedicated disk."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Result
 
-#: A host ends a cut without --for after so many seconds, if the controller has died.
+#: The deadline for a power cut without --for, so that power returns even if the controller dies.
 ONCE_SECONDS = 20.0
-#: The number of files that a line names.
+#: The maximum number of truncated files to list.
 SHOWN = 3
 
 
@@ -44,8 +44,12 @@ POWER_CUT = replace(
 )  # fmt: skip
 
 
-class _OnHosts(LastingInjection):
-    """One fault on several hosts. As with partitions, its ID is its target, so faults add up."""
+class _HostInjection(LastingInjection):
+    """Injects one fault into several hosts.
+
+    As with partitions, the fault's ID doubles as its target, so that a new fault does not replace
+    an earlier one.
+    """
 
     def __init__(self, request: FaultCall, kind: Kind) -> None:
         super().__init__(request, kind)
@@ -60,7 +64,7 @@ def fill_disk(request: FaultCall, *, off: bool) -> Result[Begun | Ended]:
         if request.for_ is not None or request.random:
             raise UsageError("--off can only be combined with --host.")
         return end(request, FILL_DISK)
-    with _OnHosts(request, FILL_DISK) as fault:
+    with _HostInjection(request, FILL_DISK) as fault:
         fault.begin(dict.fromkeys(fault.targets, FaultPlan("out of disk space", FillDisk())))
         return fault.finish()
 
@@ -80,8 +84,8 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
         return cast("Result[PowerCut]", fault.finish())
 
 
-class _PowerCut(_OnHosts):
-    """All hosts stop at one moment, and only then die: so none acts on the death of another."""
+class _PowerCut(_HostInjection):
+    """Freezes all target hosts before killing any, so that none can react to another's death."""
 
     def __init__(self, request: FaultCall) -> None:
         super().__init__(request, POWER_CUT)
@@ -89,7 +93,10 @@ class _PowerCut(_OnHosts):
         self._answer["killed"], self._answer["shortened"] = [], {}
 
     def moment(self) -> float | None:
-        """Return a time by which all hosts can have their order; None if one refuses."""
+        """Pick a time for the power cut that is late enough for every host to get the request.
+
+        Return None if any host fails the disk check.
+        """
         if len(self.targets) == 1 or self.answer["dry_run"]:
             return 0.0
         asked = time.time()

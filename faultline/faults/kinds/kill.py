@@ -1,4 +1,4 @@
-"""kill: SIGKILL, after which supervisord starts the program again: at once, or at a deadline."""
+"""`fab kill`: send SIGKILL to a program, which restarts either immediately or at a deadline."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ KILL_REDIS = KILL.short("kill-redis", "redis", ends="kill-redis --off", drawn_as
 
 
 def lasting_kill() -> Kind:
-    """Return the kind of `kill --for`. Hosts store it as kill, whatever its target."""
+    """Return the `Kind` for `kill --for`, which hosts record as "kill" for any target."""
     return replace(KILL, ends="start", lasts=True)
 
 
@@ -65,9 +65,10 @@ def _keep_down(request: FaultCall) -> Result[KeptDown]:
 
 
 def _primary(inventory: Inventory) -> str:
-    """Return the host of the current primary or Raft leader, as the first host to answer names it.
+    """Return the current primary or Raft leader, according to the first host that responds.
 
-    Raises UsageError if the replication has none, ConnectorError if no host knows it.
+    Raises UsageError if the replication mode has no primary, or ConnectorError if no host can
+    identify it.
     """
     if inventory.redis.replication not in ("wait", "raft"):
         raise UsageError('--primary requires replication = "wait" or "raft" under [redis].')

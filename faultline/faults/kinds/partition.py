@@ -1,5 +1,8 @@
-"""partition: cuts or slows links. It begins on all its hosts, each with a deadline of its own, or
-on none."""
+"""`fab partition`: drop or slow down the traffic between hosts.
+
+A partition is applied either on all affected hosts or on none. Each host enforces the deadline
+independently.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,8 @@ from itertools import product
 from random import Random
 
 from faultline.faults.answers import Partitioned
-from faultline.faults.injection import end_faults, entry, heal_hint, may_count
-from faultline.faults.kind import LINKS, Kind, aside
+from faultline.faults.injection import end_faults, entry, heal_hint, job_may_be_running
+from faultline.faults.kind import LINKS, Kind, fork_rng
 from faultline.faults.network import delay, reachability, stalls
 from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
@@ -25,19 +28,20 @@ from provision.connect.hosts import Hosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.result import Result
 
-#: A link is cut if no connection is made within this time, seconds.
+#: A link counts as down if a connection takes longer than this many seconds.
 CONNECT_TIMEOUT = 0.6
 
 
 def _draw(rng: Random, inventory: Inventory) -> str:
     names = [host.name for host in inventory.hosts]
-    host, further = rng.choice(names), aside(rng)
+    host, further = rng.choice(names), fork_rng(rng)
     others = further.sample([name for name in names if name != host], len(names) - 1)
-    # The host is a bridge between two halves of the others. A ring of three is that, too.
+    # Split the other hosts in half, with this host as a bridge. With three hosts, --ring is the
+    # same.
     left, right = (",".join([host, *others[side::2]]) for side in (0, 1))
     shapes = [f"--one-way {host}:{others[0]}", f"--groups '{left}|{right}'", "--ring"]
-    of_packets = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
-    return rng.choice((f"--isolate {host}", further.choice(shapes[: len(others)]), *of_packets))
+    packet_options = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
+    return rng.choice((f"--isolate {host}", further.choice(shapes[: len(others)]), *packet_options))
 
 
 PARTITION = Kind(
@@ -63,10 +67,11 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
         report.say(stalls.NOTE)
     with Hosts(inventory) as hosts:
         if spec.delay:
-            spec = delay.for_kernels(hosts, spec, report)
+            spec = delay.choose_backend(hosts, spec, report)
         affected = affected_hosts(inventory, spec)
         plans = {host: plan(inventory, host, spec, name, tag, seconds) for host in affected}
-        # The target is the fault itself, so another partition adds to it and replaces nothing.
+        # Use the fault's ID as its target, so that partitions stack instead of replacing each
+        # other.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
         if dry_run:
             for host, order in orders.items():
@@ -82,7 +87,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
             if spec.dead and not unmeasured:
                 _measure(hosts, spec, report, until)
             may_drift = spec.dead and len(inventory.replicas) > 1
-            if may_drift and request.listener.is_person and may_count(hosts):
+            if may_drift and request.listener.is_person and job_may_be_running(hosts):
                 report.say(
                     "A job is running. Run `fab status --watch` to see the replicas diverge."
                 )
@@ -102,7 +107,7 @@ def _rules(order: StartFault) -> list[str]:
 
 
 def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
-    """Begin a partition on all its hosts. If one refuses, end it on all and return False."""
+    """Apply a partition on all affected hosts. If any fails, roll back and return False."""
     accepted = report.succeeded(hosts.each(lambda host: hosts.call(host, orders[host]), orders))
     if len(accepted) < len(orders):
         report.say("The partition could not be applied on every host, so it is being rolled back.")
@@ -117,9 +122,10 @@ def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Par
 def _measure(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
 ) -> None:
-    """Measure which host reaches which. A connection that should be impossible is a failure.
+    """Measure reachability, and report an error for any link that should be down but is not.
 
-    After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.
+    `until` is the partition's deadline on the monotonic clock. A measurement that finishes after
+    the deadline is inconclusive.
     """
     inventory = hosts.inventory
     ports = spec.ports or (inventory.redis.port,)

@@ -1,4 +1,4 @@
-"""pause: SIGSTOP until a deadline."""
+"""`fab pause`: suspend a process with SIGSTOP until a deadline."""
 
 from __future__ import annotations
 

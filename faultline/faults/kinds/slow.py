@@ -1,6 +1,6 @@
-"""slow, and slow-worker: limit a process to a share of one core, by the limit of its group.
+"""`fab slow` and `fab slow-worker`: limit a process to a percentage of one core.
 
-The limit belongs to the group, so it stays when the process is restarted. It ends with the fault.
+The limit is set on the process's cgroup, so it survives restarts until the fault is healed.
 """
 
 from __future__ import annotations
@@ -23,15 +23,18 @@ from provision.reporting.result import Result
 
 SLOW = Kind("slow", "slows", ends="restore", lasts=True, drawn_as="slow", options="--cpu 10")
 SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_as="slow")
-#: CPU time is granted in slices, so a little more than the limit is measured now and then:
-#: a factor, and percentage points.
+#: CPU time is granted in slices, so a measurement can slightly exceed the limit. Allow for that
+#: with a factor plus a few percentage points.
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 
 
 def slow(
     request: FaultCall, cpu: QuantityOption, to: QuantityOption, unmeasured: bool
 ) -> Result[Begun]:
-    """A limit without an effect is a failure, unless it ended before the measurement did."""
+    """Apply a CPU limit and check that it works.
+
+    A limit that has no effect is an error, unless it expired during the measurement.
+    """
     with LastingInjection(request, SLOW) as fault:
         limits = _limits(fault, cpu, to)
         until = time.monotonic() + fault.seconds
@@ -48,7 +51,7 @@ def slow(
         for target, effect in ({} if unmeasured else fault.each(measure, fault.begun)).items():
             if effect:
                 fault.answer.setdefault("measured", []).append(effect)
-                fault.say(f"{target.label}: measured {_in_words(effect)}")
+                fault.say(f"{target.label}: measured {_format_share(effect)}")
             else:
                 fault.say(
                     f"{target.label}: effect unknown (the limit expired during the measurement)"
@@ -59,7 +62,7 @@ def slow(
 def _limits(
     fault: LastingInjection, cpu: QuantityOption, to: QuantityOption
 ) -> dict[Target, float]:
-    """Return the limit of each target, in percent of one core. Raises UsageError."""
+    """Return each target's limit as a percentage of one core. Raises UsageError."""
     if (cpu is None) == (to is None):
         raise UsageError(
             "Specify exactly one of --cpu and --to. For example, --cpu 50 allows 50% of one core,"
@@ -74,10 +77,10 @@ def _limits(
         return dict.fromkeys(fault.targets, allowed.option("--cpu", cpu))
     percent, limits = units.percent(1, 99).option("--to", to), {}
     for target, probed in fault.each(partial(_probe, fault.hosts), fault.targets).items():
-        # The probe's processes may use several cores. A worker counts in one thread, so it cannot.
+        # The probe can use several cores, but a single-threaded worker cannot.
         current = min(100.0, probed["share"])
         fault.say(f"{target.label}: can currently use {current:.1f}% of one core")
-        limits[target] = round(max(1.0, current * percent / 100), 1)  # a group has at least 1 %
+        limits[target] = round(max(1.0, current * percent / 100), 1)  # the minimum limit is 1%
     return limits
 
 
@@ -91,7 +94,7 @@ def _probe(hosts: Hosts, target: Target) -> CpuShare:
 
 
 def _measure(hosts: Hosts, target: Target) -> Measured:
-    """Raises NoEffectError."""
+    """Measure the target's CPU share. Raises NoEffectError if the limit is not working."""
     probed = _probe(hosts, target)
     effect = Measured(
         host=target.host.name,
@@ -116,6 +119,6 @@ def _measure(hosts: Hosts, target: Target) -> Measured:
     return effect
 
 
-def _in_words(effect: Measured) -> str:
+def _format_share(effect: Measured) -> str:
     text = f"{effect['percent']:g}% of one core under load"
     return text if effect["throttled"] else f"{text} (the machine is too busy to reach the limit)"

@@ -1,4 +1,4 @@
-"""stop: supervisord ends a process, and does not start it until a deadline."""
+"""`fab stop`: stop a process through supervisord and keep it down until a deadline."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""wipe-redis: a Redis is killed, and returns without its files."""
+"""`fab wipe-redis`: kill Redis and delete its files, so that it restarts empty."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from provision.reporting.formats import format_list
 from provision.reporting.result import Result
 
 WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
-#: If a wipe is interrupted, its timer kills the stopped Redis after this time, seconds.
+#: If a wipe is interrupted, its timer kills the paused Redis after this many seconds.
 WIPE_SECONDS = 60.0
-#: Time limit for a wiped Redis to answer and to load its functions, seconds.
+#: How long to wait for a wiped Redis to respond and load its functions.
 READY_SECONDS = 30
 
 
@@ -48,13 +48,13 @@ def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
 
 
 def _load_functions(target: Target) -> str:
-    """Return a command that waits until Redis answers, and loads the functions that it has lost."""
+    """Return a shell command that waits for Redis to respond and then reloads its functions."""
     admin = f"{target.folder}/env/bin/python -I -m {server_commands.admin(target.inventory)}"
     return f"{admin} load --config {target.folder}/etc/wc.json --wait {READY_SECONDS}"
 
 
 def _recovery_source(targets: list[Target]) -> str:
-    """Return a sentence that names the source from which wiped servers get their data back."""
+    """Return a message that explains how the wiped servers will recover their data."""
     inventory, wiped = targets[0].inventory, {target.host for target in targets}
     peers = [host.name for host in inventory.replicas if host not in wiped]
     servers = [host.name for host in inventory.redis_hosts if host not in wiped]

@@ -1,4 +1,4 @@
-"""--delay: choose between netem and NFQUEUE, and measure the round trips that result."""
+"""Support for --delay: choose between netem and NFQUEUE, and measure round-trip times."""
 
 from __future__ import annotations
 
@@ -16,19 +16,21 @@ from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.model import Host
 from provision.reporting.formats import format_list
 
-#: The measurement waits so much longer than the delays take, and at most so long, seconds. A lost
-#: packet is sent again after 1 s, which must not count as a round trip.
+#: The measurement times out after the expected delay plus SPARE_SECONDS, capped at LONGEST_SECONDS.
+#: The margin is under 1 s so that a retransmitted packet is not mistaken for a slow round trip.
 SPARE_SECONDS, LONGEST_SECONDS = 0.8, 10.0
-#: A round trip shorter than this part of its least delay shows that there is none.
-LEAST_PART = 0.9
+#: A round trip below this fraction of the minimum expected delay means that the delay is not
+#: working.
+MIN_DELAY_FRACTION = 0.9
 
 
-def for_kernels(
+def choose_backend(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
 ) -> PartitionSpec:
-    """Return the partition with netem if all senders have that, else with NFQUEUE.
+    """Configure the partition to use netem if all senders support it, and NFQUEUE otherwise.
 
-    Receivers that lack NFQUEUE then are errors. Silent hosts fail later, when the partition begins.
+    If NFQUEUE is needed, report an error for each receiver that does not support it. Unreachable
+    hosts are reported later, when the partition is applied.
     """
 
     def lacking(trial: str, names: set[str]) -> list[str]:
@@ -49,9 +51,10 @@ def for_kernels(
 def measure(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
 ) -> None:
-    """Measure the round trips between all hosts. One that is shorter than its delays is a failure.
+    """Measure round-trip times between all hosts, and report an error for any that are too short.
 
-    After `until`, on the monotonic clock, the partition may have ended: then nothing is concluded.
+    `until` is the partition's deadline on the monotonic clock. A measurement that finishes after
+    the deadline is inconclusive.
     """
     inventory = hosts.inventory
     seconds = min(2 * (spec.delay + spec.jitter) + SPARE_SECONDS, LONGEST_SECONDS)
@@ -76,6 +79,6 @@ def measure(
     for a, (b, port) in product(rows, ends):
         name = reachability.column(inventory, b.name, port)
         least = 1000 * (spec.delay - spec.jitter) * len({(a, b.name), (b.name, a)} & spec.cuts)
-        if (ms := rows[a][name]) is not None and ms < LEAST_PART * least:
+        if (ms := rows[a][name]) is not None and ms < MIN_DELAY_FRACTION * least:
             reason = f"The delay had no effect. A round trip to {name} took only {ms:g} ms."
             report.fail(a, NoEffectError(reason))

@@ -1,10 +1,13 @@
 """Work out the iptables rules and queues that each host needs for a partition.
 
-Cuts drop packets where they arrive, so that the sender gets no error, as with a broken cable.
-Rates and netem's delays apply where packets leave. NFQUEUE delays them where they arrive: packets
-that it holds on their way out would count against the sender's socket, and throttle TCP. A link
-between workers and a Redis is cut on the host of the workers, for their user only. The SSH port
-of remote hosts is exempt, both ways. provision/agent/faults/iptables.py applies the rules.
+- Packets are dropped on the receiver, so the sender sees no error, just as with a broken cable.
+- Rate limits and netem delays are applied on the sender.
+- NFQUEUE delays are applied on the receiver, because packets held on the way out would count
+  against the sender's socket buffer and throttle TCP.
+- Links from workers to Redis are blocked on the workers' host, and only for the worker user.
+- On remote hosts, SSH traffic is exempt in both directions.
+
+provision/agent/faults/iptables.py applies the rules.
 """
 
 from __future__ import annotations
@@ -24,18 +27,23 @@ from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import describe_duration
 
-#: Queue handles are this plus 12 bits of the fault's tag: the kernel uses 0, 1 and 8000 (hex) on.
+#: The base for tc queue handles, to which 12 bits of the fault's tag are added. The kernel uses 0
+#: and 1, and allocates its own handles starting at 0x8000.
 HANDLE = 0xE000
 
 
 @dataclass(frozen=True)
 class PartitionSpec:
-    """A partition of the whole cluster.
+    """A cluster-wide description of a partition.
 
-    `cuts` are pairs (sender, receiver) of hosts, and affect all their packets. `links` are pairs
-    (host of the workers, host of the Redis), which may be the same host. With `ports` cuts affect
-    only packets from or to these. `loss` is in percent, or None; `rate` has tc's syntax, or is
-    empty; `delay` and `jitter` are in seconds. Without any of these four all packets are lost.
+    - `cuts`: the (sender, receiver) host pairs whose packets are affected.
+    - `links`: the affected (worker host, Redis host) pairs. Both may be the same host.
+    - `ports`: if given, `cuts` only applies to packets to or from these ports.
+    - `loss`: the percentage of packets to drop, or None.
+    - `rate`: a bandwidth limit in tc syntax, or "".
+    - `delay` and `jitter`: the added latency, in seconds.
+
+    If no loss, rate or delay is set, all affected packets are dropped.
     """
 
     cuts: Cuts
@@ -53,7 +61,7 @@ class PartitionSpec:
 
     @property
     def shaped(self) -> bool:
-        """True if senders need a queue of tc."""
+        """True if the senders need a tc queue."""
         return bool(self.rate or (self.delay and not self.by_nfqueue))
 
 
@@ -133,9 +141,9 @@ def plan(
 def _exempt(
     inventory: Inventory, host: Host, peers: list[Host], table: str, hook: str
 ) -> list[Rule]:
-    """Return rules that let SSH pass, both ways.
+    """Return rules that allow SSH traffic in both directions.
 
-    The controller may be one of the peers, or reach hosts through one.
+    The controller may be running on one of the peers, or using one as a jump host.
     """
     if abilities(inventory).is_local:
         return []
@@ -156,9 +164,10 @@ def _packets(ports: tuple[int, ...]) -> str:
 
 
 def _matches(ports: tuple[int, ...]) -> list[str]:
-    """Return iptables matches for packets from or to the ports, in ascending order.
+    """Return iptables matches for packets to or from `ports`, which must be sorted.
 
-    No packet fits two of them, or it would be lost twice as often.
+    The matches never overlap, because a packet that matched twice would get two chances to be
+    dropped.
     """
     if not ports:
         return [""]
@@ -169,7 +178,7 @@ def _matches(ports: tuple[int, ...]) -> list[str]:
 
 
 def _lost(percent: float | None) -> str | None:
-    """Return the iptables match for a share of the packets; None without --loss."""
+    """Return an iptables match for a random percentage of packets, or None without --loss."""
     if percent is None:
         return None
     return f"-m statistic --mode random --probability {percent / 100:.6f}" if percent < 100 else ""

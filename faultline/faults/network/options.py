@@ -17,12 +17,12 @@ from provision.reporting.exit_codes import UsageError
 PORT = units.count(1, 65535)
 RATE = r"[1-9]\d{0,5}(kbit|mbit|gbit)"
 LOSS = units.percent(0.01, 100)
-#: With longer delays connections time out, as when links are cut.
+#: Longer delays would make connections time out, just like a full partition.
 DELAY = units.duration(0.0001, 30)
 
 
 class PartitionOptions(NamedTuple):
-    """The options for the links of a partition and for their quality."""
+    """The options that select which links a partition affects, and how."""
 
     isolate: ListOption = None
     groups: ListOption = None
@@ -39,7 +39,7 @@ class PartitionOptions(NamedTuple):
 
 
 def refusal(inventory: Inventory) -> str:
-    """Return why a cluster's hosts cannot be cut off from each other; "" if they can."""
+    """Return the reason why the cluster cannot be partitioned, or "" if it can."""
     if reason := stalls.refusal(inventory):
         return reason
     if len(inventory.hosts) < 2:
@@ -51,23 +51,27 @@ def refusal(inventory: Inventory) -> str:
 
 
 def parse_partition(
-    inventory: Inventory, typed: PartitionOptions
+    inventory: Inventory, options: PartitionOptions
 ) -> tuple[PartitionSpec, str, int | None]:
-    """Return the partition, the options that repeat it, and the seed of a random choice.
+    """Parse the options into a partition, the options that reproduce it, and its random seed.
 
-    Without options for links the last host is isolated. Raises UsageError.
+    By default, the last host is isolated. Raises UsageError if the options are invalid.
     """
-    of_packets = any(v is not None for v in (typed.loss, typed.rate, typed.delay, typed.port))
-    reason = stalls.refusal(inventory, of_packets=of_packets, only_links=bool(typed.links))
-    if reason := reason or ("" if typed.links else refusal(inventory)):
+    packet_options = any(
+        v is not None for v in (options.loss, options.rate, options.delay, options.port)
+    )
+    reason = stalls.refusal(
+        inventory, packet_options=packet_options, only_links=bool(options.links)
+    )
+    if reason := reason or ("" if options.links else refusal(inventory)):
         raise UsageError(reason)
     shapes: dict[str, ListOption] = {
-        "--isolate": typed.isolate,
-        "--groups": typed.groups,
-        "--one-way": typed.one_way,
-        "--links": typed.links,
-        "--ring": typed.ring,
-        "--random": typed.random,
+        "--isolate": options.isolate,
+        "--groups": options.groups,
+        "--one-way": options.one_way,
+        "--links": options.links,
+        "--ring": options.ring,
+        "--random": options.random,
     }
     option, *more = [name for name, value in shapes.items() if value not in (None, False)] or [""]
     if more:
@@ -76,49 +80,49 @@ def parse_partition(
         )
     if shapes.get(option) == "":
         raise UsageError(f"{option} must not be empty. Run `fab --help partition` for examples.")
-    if typed.seed is not None and not typed.random:
+    if options.seed is not None and not options.random:
         raise UsageError("--seed requires --random.")
     hosts = [host.name for host in inventory.hosts]
-    if typed.random:
-        seed = seed_of(typed.seed)
-        return _spec(typed, topology.at_random(hosts, seed)), f"--random --seed {seed}", seed
-    if typed.ring:
+    if options.random:
+        seed = seed_of(options.seed)
+        return _spec(options, topology.at_random(hosts, seed)), f"--random --seed {seed}", seed
+    if options.ring:
         if len(hosts) < 3:
             raise UsageError("--ring needs at least 3 hosts. Use --isolate instead.")
-        return _spec(typed, topology.ring(hosts)), option, None
-    joint = "|" if typed.groups else ","
+        return _spec(options, topology.ring(hosts)), option, None
+    joint = "|" if options.groups else ","
     option, items = option or "--isolate", listed(shapes.get(option, hosts[-1]), joint)
-    if typed.links:
-        spec = _spec(typed, frozenset(), _links(inventory, _pairs(option, items, hosts)))
-    elif typed.one_way:
-        spec = _spec(typed, _pairs(option, items, hosts))
+    if options.links:
+        spec = _spec(options, frozenset(), _links(inventory, _pairs(option, items, hosts)))
+    elif options.one_way:
+        spec = _spec(options, _pairs(option, items, hosts))
         if alone := next((a for a, b in spec.cuts if a == b), None):
             raise UsageError(f"--one-way needs two different hosts, got {alone}:{alone}.")
-    elif typed.groups:
-        spec = _spec(typed, _groups(items, hosts))
+    elif options.groups:
+        spec = _spec(options, _groups(items, hosts))
     else:
-        spec = _spec(typed, topology.isolate(hosts, _names(option, items, hosts)))
+        spec = _spec(options, topology.isolate(hosts, _names(option, items, hosts)))
     return spec, f"{option} '{joint.join(items)}'", None
 
 
-def _spec(typed: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
-    """Return the partition of these cuts or links, with the options for their quality."""
-    if typed.jitter is not None and typed.delay is None:
+def _spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
+    """Build a PartitionSpec from the given links and the loss, rate, delay and port options."""
+    if options.jitter is not None and options.delay is None:
         raise UsageError("--jitter requires --delay.")
-    if links and (typed.rate or typed.delay is not None):
+    if links and (options.rate or options.delay is not None):
         raise UsageError("--links can be combined with --loss, but not with --rate or --delay.")
-    if links and typed.port is not None:
+    if links and options.port is not None:
         raise UsageError("--links always applies to the Redis port and cannot be used with --port.")
-    if typed.rate is not None and not re.fullmatch(RATE, typed.rate):
+    if options.rate is not None and not re.fullmatch(RATE, options.rate):
         raise UsageError(
             "--rate must be an integer from 1 to 999999 followed by kbit, mbit or gbit (such as"
-            f" 500kbit), got {typed.rate!r}."
+            f" 500kbit), got {options.rate!r}."
         )
-    delay = DELAY.optional("--delay", typed.delay, 0.0)
-    jitter = DELAY.optional("--jitter", typed.jitter, 0.0)
-    loss = LOSS.optional("--loss", typed.loss, None)
-    ports = tuple(sorted({PORT.option("--port", port) for port in listed(typed.port)}))
-    return PartitionSpec(cuts, links, loss, typed.rate or "", delay, jitter, ports)
+    delay = DELAY.optional("--delay", options.delay, 0.0)
+    jitter = DELAY.optional("--jitter", options.jitter, 0.0)
+    loss = LOSS.optional("--loss", options.loss, None)
+    ports = tuple(sorted({PORT.option("--port", port) for port in listed(options.port)}))
+    return PartitionSpec(cuts, links, loss, options.rate or "", delay, jitter, ports)
 
 
 def _names(option: str, names: list[str], hosts: list[str]) -> list[str]:

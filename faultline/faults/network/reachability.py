@@ -1,7 +1,7 @@
-"""Measure which host reaches which, by connecting to Redis as the workers' user of each host.
+"""Measure which hosts can reach each other by connecting to Redis as the worker user.
 
-A connection takes packets in both directions. A host without a Redis is reached if it refuses the
-connection, and so is another port: a refusal is an answer.
+A connection needs packets to flow in both directions. On a host or port where no Redis is expected,
+a refused connection counts as reachable, because the host did respond.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from provision.connect.hosts import Hosts, divided
 from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
 
-#: Longer than the 1 s after which the kernel sends a lost first packet again.
+#: Long enough for the kernel to retransmit a lost SYN, which it does after 1 s.
 ANSWER_SECONDS = 1.5
-#: Time limit for all hosts to be connected, seconds.
+#: How long to wait for all hosts to become reachable.
 PROOF_SECONDS = 6.0
 REDIS_DOWN = "Redis is not running (connection refused). Run `fab status` to see why."
 
-#: Reasons why a host does not reach others, by their `column`; "" for those that it reaches.
+#: One host's results. Maps each `column` name to the reason it is unreachable, or "" if reachable.
 Row = dict[str, str]
 
 
 def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int] = ()) -> Probe:
-    """Return the request that has a host connect to all hosts, by default to the port of Redis."""
+    """Build a request that probes every host on `ports`, which defaults to the Redis port."""
     numbers = tuple(ports) or (inventory.redis.port,)
     return Probe(
         targets=[f"{peer.address}:{port}" for peer in inventory.hosts for port in numbers],
@@ -37,12 +37,12 @@ def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int]
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:
-    """Return what a row calls a port of a host: h1 for that of Redis, h1:7000 for others."""
+    """Return the column name for a host and port: h1 for the Redis port, otherwise h1:7000."""
     return host if port == inventory.redis.port else f"{host}:{port}"
 
 
 def of_probe(inventory: Inventory, answers: dict[str, str]) -> Row:
-    """Convert the answers of a host's probe to its row."""
+    """Convert a host's probe results into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
     found = {}
     for target, answer in answers.items():
@@ -56,7 +56,7 @@ def of_probe(inventory: Inventory, answers: dict[str, str]) -> Row:
 def matrix(
     hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Iterable[int] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
-    """Measure the rows of all hosts. Return them, and the errors of hosts that did not answer."""
+    """Measure the reachability matrix. Return its rows and any errors, both keyed by host."""
     inventory = hosts.inventory
 
     def row(host: Host) -> Row:
@@ -65,12 +65,13 @@ def matrix(
     return divided(hosts.each(row))
 
 
-def proof(
+def await_connectivity(
     hosts: Hosts, ports: Iterable[int] = (), stopped: Container[str] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
-    """Repeat `matrix` until all hosts are connected, for at most PROOF_SECONDS.
+    """Measure reachability until all hosts are connected or PROOF_SECONDS have passed.
 
-    A Redis may be starting, except on the hosts where a fault keeps it `stopped`.
+    This gives Redis time to start. It does not wait for Redis on the `stopped` hosts, where a fault
+    is keeping it down.
     """
     end = time.monotonic() + PROOF_SECONDS
     while True:
@@ -82,7 +83,7 @@ def proof(
 
 
 def missing(rows: dict[str, Row]) -> list[tuple[str, str]]:
-    """Return a host and a text for each pair without a connection."""
+    """Return a (host, error message) pair for each failed connection."""
     return [
         (a, f"Cannot reach {b}: {reason}")
         for a, reasons in rows.items()
@@ -92,7 +93,7 @@ def missing(rows: dict[str, Row]) -> list[tuple[str, str]]:
 
 
 def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
-    """Return {from: {to: True if it is reached}}."""
+    """Convert the matrix to the form {source: {destination: is_reachable}}."""
     return {a: {b: not reason for b, reason in reasons.items()} for a, reasons in rows.items()}
 
 
@@ -104,9 +105,9 @@ def matrix_lines(rows: dict[str, Row]) -> list[str]:
 
 
 def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
-    """Format cells as lines of text: from the host of a row to that of a column.
+    """Format a table with one row per source host and one column per destination.
 
-    A host without a row did not answer, so that nothing is known from there.
+    A host that did not respond gets a row of question marks. If none responded, return no lines.
     """
     if not rows:
         return []

@@ -1,6 +1,7 @@
-"""Partitions of hosts without a firewall: our own Redis clients stall (wc/backends/redis/cuts.py).
+"""Simulate partitions without a firewall by stalling faultline's own Redis clients.
 
-Both ends of a cut get a file for it. No other program is affected.
+A marker file on each side of the link tells the clients to stall (see wc/backends/redis/cuts.py).
+Other programs are not affected.
 """
 
 from __future__ import annotations
@@ -16,15 +17,16 @@ from provision.inventory.model import Host, Inventory
 NOTE = "These hosts have no firewall, so only faultline's own Redis clients are cut off."
 
 
-def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool = False) -> str:
-    """Return why a cluster's hosts cannot have a partition, with the remedy; "" if they can.
+def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: bool = False) -> str:
+    """Return an error message if the partition needs a firewall and there is none, or "".
 
-    It may be one `of_packets`, with losses, rates, delays or ports, or cut `only_links`.
+    Set `packet_options` if it uses --loss, --rate, --delay or --port, and `only_links` if it
+    uses --links.
     """
     if abilities(inventory).has_firewall:
         return ""
     mode = inventory.redis.replication
-    if of_packets:
+    if packet_options:
         what = "apply --loss, --rate, --delay or --port"
     elif inventory.programs and not only_links:
         what = f"partition your programs ({', '.join(one.name for one in inventory.programs)})"
@@ -36,7 +38,7 @@ def refusal(inventory: Inventory, *, of_packets: bool = False, only_links: bool 
 
 
 def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultPlan:
-    """Return the plan for one end of the cuts or links of the partition called `name`."""
+    """Return the plan for one host's side of the partition called `name`."""
     folder, files = cuts_folder(inventory.folder(host)), []
     peers: dict[str, list[str]] = {}
     for peer in inventory.hosts:

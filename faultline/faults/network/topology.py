@@ -1,11 +1,11 @@
-"""Partition topologies, as sets of directed cuts. Pure.
+"""Pure functions that build partition topologies as sets of directed cuts.
 
-A cut (a, b) drops what a sends to b, and nothing else; a link that is down is two cuts. Shapes are
-functions from host names, in the inventory's order, to cuts. Three hosts have 6 directed pairs, so
-63 non-empty sets of cuts, in 15 classes up to renaming hosts.
+A cut (a, b) drops only the packets that a sends to b, so fully disconnecting two hosts takes two
+cuts. Each topology function takes the host names in inventory order and returns a set of cuts.
+Three hosts have 6 directed pairs, which gives 63 non-empty sets of cuts, or 15 up to symmetry.
 
-A link (a, b) connects the workers of a with the Redis of b; a may be b. Three hosts have 9 links,
-so 511 non-empty sets of them, in 103 classes.
+A link (a, b) connects the workers on a to the Redis on b, which may be the same host. Three hosts
+have 9 links, which gives 511 non-empty sets of links, or 103 up to symmetry.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ def pairs(hosts: Iterable[str]) -> list[Cut]:
 
 
 def links(hosts: Iterable[str]) -> list[Cut]:
-    """Return all links, (host of the workers, host of the Redis), in a fixed order."""
+    """Return all (worker host, Redis host) pairs, in a fixed order."""
     names = list(hosts)
     return list(product(names, names))
 
 
 def isolate(hosts: Sequence[str], alone: Iterable[str]) -> Cuts:
-    """Cut each of `alone` off from all other hosts."""
+    """Isolate each host in `alone` from all other hosts."""
     isolated = set(alone)
     return frozenset((a, b) for a, b in pairs(hosts) if a in isolated or b in isolated)
 
@@ -44,10 +44,11 @@ def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
 
 
 def ring(hosts: Sequence[str]) -> Cuts:
-    """Connect each of three or more hosts with a different majority: Jepsen's majorities ring.
+    """Build Jepsen's majorities ring, in which every host sees a different majority.
 
-    A host keeps its nearest in a ring, and one opposite if these are too few (a Harary graph). All
-    links work both ways, as connections need. Of three hosts, the second is a bridge.
+    Each host stays connected to its nearest neighbors in the ring, plus the opposite host if it
+    needs one more (a Harary graph). All links are bidirectional, as TCP requires. At least three
+    hosts are needed. With exactly three, the second host is a bridge.
     """
     count, half = len(hosts), len(hosts) // 2
     kept = [(index, index + step) for index in range(count) for step in range(1, half // 2 + 1)]
@@ -58,28 +59,28 @@ def ring(hosts: Sequence[str]) -> Cuts:
 def at_random(hosts: Sequence[str], seed: int) -> Cuts:
     """Return a random non-empty set of cuts, chosen uniformly. The same seed gives the same set."""
     possible = pairs(hosts)
-    mask = Random(seed).randrange(1, 1 << len(possible))  # noqa: S311 - to be repeated
+    mask = Random(seed).randrange(1, 1 << len(possible))  # noqa: S311 - must be reproducible
     return frozenset(cut for bit, cut in enumerate(possible) if mask >> bit & 1)
 
 
 def every_set(possible: Sequence[Cut]) -> Iterator[Cuts]:
-    """Yield all non-empty sets of these cuts or links, small ones first."""
+    """Yield all non-empty subsets of the given cuts or links, smallest first."""
     for size in range(1, len(possible) + 1):
         yield from map(frozenset, combinations(possible, size))
 
 
 def classes(possible: Sequence[Cut], hosts: Sequence[str]) -> list[Cuts]:
-    """Return a set of each class, up to renaming hosts, of such sets."""
+    """Return the non-empty subsets of `possible`, skipping any that differ only in host names."""
     return [cuts for cuts in every_set(possible) if cuts == representative(cuts, hosts)]
 
 
 def representative(cuts: Cuts, hosts: Sequence[str]) -> Cuts:
-    """Return the same set for all sets that are equal up to renaming hosts."""
+    """Return a canonical form of `cuts` that is the same however the hosts are permuted."""
     renamings = (dict(zip(hosts, names, strict=True)) for names in permutations(hosts))
     renamed = (sorted((name[a], name[b]) for a, b in cuts) for name in renamings)
     return frozenset(min(renamed))
 
 
 def connected(cuts: Cuts, a: str, b: str) -> bool:
-    """Return True if a connection is possible, which needs packets in both directions."""
+    """Return True if packets can flow in both directions between hosts `a` and `b`."""
     return (a, b) not in cuts and (b, a) not in cuts

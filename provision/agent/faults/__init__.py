@@ -1,5 +1,5 @@
-"""Inject and heal faults. Runs on hosts; faultline/faults/ is the controller's side.
+"""Inject and heal faults on a host. The controller side is in faultline/faults/.
 
-engine.py records a fault and starts its timer before anything breaks. The other modules each have
-the `Fault` classes for one subject, or drive one tool, such as iptables.
+engine.py records a fault and starts its timer before injecting it. Each of the other modules either
+defines related `Fault` classes or wraps a tool such as iptables.
 """

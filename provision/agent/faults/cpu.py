@@ -15,7 +15,7 @@ from provision.agent.records.records import Record
 
 
 class LimitCpu(Fault):
-    """Limit a group to a `percent` of one core. The limit survives the program's restarts."""
+    """Limit a cgroup to `percent` of one core. The limit survives program restarts."""
 
     inherits: ClassVar[bool] = True
 
@@ -36,7 +36,7 @@ class LimitCpu(Fault):
 
 
 class CpuShare(TypedDict):
-    """The fields of cgroups.probe.Measurement. `escaped` names the processes outside the group."""
+    """The fields of cgroups.probe.Measurement. `escaped` lists any processes outside the cgroup."""
 
     seconds: float
     share: float
@@ -47,7 +47,7 @@ class CpuShare(TypedDict):
 
 
 class MeasureCpu(Request[CpuShare]):
-    """Measure how much CPU time a program's group can get, by putting a load into it."""
+    """Measure how much CPU time a program's cgroup can get under load."""
 
     program: str
     group: str
@@ -59,7 +59,7 @@ class MeasureCpu(Request[CpuShare]):
         with _groups() as groups:
             found = probe(groups, self.group)
             inside = {*found.pids, *groups.pids(self.group)}
-        # A process that has exited meanwhile may have left the group before the probe looked.
+        # A process may be absent from the cgroup simply because it has exited.
         outside = [one for one in members if one.pid not in inside]
         escaped = [one for one in outside if processes.find(one.pid, one.start).is_alive]
         return CpuShare(

@@ -1,8 +1,8 @@
-"""Run a function in a daemon, such as the timer that ends a fault.
+"""Run a function, such as a fault's timer, in a daemon process.
 
 The daemon has its own session, no standard streams, init as its parent and / as its working
-directory. It therefore survives the command that started it, the SSH connection and supervisord.
-Its code is in memory, so it also survives the removal of its files.
+directory. It therefore outlives the command that started it, the SSH connection and supervisord.
+Its code is already in memory, so it keeps working even if its files are deleted.
 """
 
 import os
@@ -15,7 +15,7 @@ from cgroups.processes import Process
 
 
 def start(main: Callable[[], None], keep: int | None = None) -> Process:
-    """Fork a daemon that calls `main`. Of our file descriptors, it gets only `keep`."""
+    """Fork a daemon that calls `main`. The only file descriptor that it inherits is `keep`."""
     reading, writing = os.pipe()
     if (child := os.fork()) == 0:
         try:
@@ -44,8 +44,8 @@ def _detach(kept: set[int | None]) -> None:
     null = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
         os.dup2(null, stream)
-    # This includes the records' lock, which our parent could not release otherwise.
+    # This also closes the lock on the fault records, which our parent could not otherwise release.
     for descriptor in map(int, os.listdir("/proc/self/fd")):
         if descriptor > 2 and descriptor not in kept:
-            with suppress(OSError):  # the descriptor of listdir itself is closed already
+            with suppress(OSError):  # listdir's own descriptor is already closed
                 os.close(descriptor)

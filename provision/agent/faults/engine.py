@@ -1,8 +1,9 @@
-"""Start and end faults on this host, so that each ends even if the program that started it dies.
+"""Inject and heal faults on this host, guaranteeing that they heal even if the caller dies.
 
-The order in `StartFault` is the guarantee: the record, then the timer, then the fault. If the agent
-is killed before the timer runs, nothing is broken; if after, the timer heals it. Healing is
-idempotent, so the timer, a person and `provision` may all do it.
+`StartFault` first writes the record, then starts the timer, and only then injects the fault. If the
+agent is killed before the timer starts, nothing has been broken yet. If it is killed later, the
+timer heals the fault. Healing is idempotent, so it is safe for the timer, the user and `provision`
+to all attempt it.
 """
 
 import math
@@ -17,14 +18,16 @@ from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
 from provision.agent.records.records import Record, Records, boot_id, since_boot
 
-LONGEST_SLEEP_SECONDS = 1.0  # after a suspension of the machine, the deadline is checked this soon
-RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # between attempts to heal; the last one repeats
+LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
+RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the last one repeats
 
 
 class ActiveFault(TypedDict):
-    """A `stale` fault is past its deadline or has lost its timer. `ports` are those that it cuts.
+    """A fault that has not been healed yet.
 
-    `keeps_down` is the name of a program, "*" for all programs, or "".
+    - `stale`: True if the fault is past its deadline or its timer has died.
+    - `keeps_down`: the program that the fault keeps down, "*" for all programs, or "" for none.
+    - `ports`: the ports that a partition is restricted to, if any.
     """
 
     id: str
@@ -43,13 +46,14 @@ class Ending(TypedDict):
 
 
 class StartFault(Request[Any]):
-    """Inject a fault that ends after `seconds`, and return what its `prepare` returned.
+    """Inject a fault that expires after `seconds`, and return the result of its `prepare` method.
 
-    It replaces a fault of the same `kind` on the same `target`. `every` repeats it at that
-    interval. A fault of 0 seconds is over at once: it has no record and needs no healing.
+    The fault replaces any active fault of the same `kind` on the same `target`. If `every` is set,
+    it is repeated at that interval. If `seconds` is 0, it is a one-shot fault that needs no record
+    or healing.
     """
 
-    # An earlier version's timers and commands would not understand the record.
+    # Timers and commands from an older version would not understand the record.
     needs_installed_agent: ClassVar[bool] = True
 
     id: str
@@ -71,7 +75,7 @@ class StartFault(Request[Any]):
             same = (self.kind, self.target)
             older = [other for other in records.all() if (other.fault, other.target) == same]
             if older and type(decode(older[0].effect)) is not type(self.fault):
-                _end(folder, older.pop(0))  # an earlier version saved its state in another form
+                _end(folder, older.pop(0))  # an older version saved its state in another format
             inherits = older and self.fault.inherits
             record = self._record(older[0].before if inherits else self.fault.prepare(folder))
             records.write(record)
@@ -92,7 +96,8 @@ class StartFault(Request[Any]):
             records.write_timer(record, daemon.start(lambda: self._time(folder, record)))
             records.note(record, stage="pending")
             for other in older:
-                # The new fault's end also heals the older one, unless their states before differ.
+                # Healing the new fault also heals the old one, as long as they saved the same
+                # state.
                 if other.before != record.before:
                     decode(other.effect).heal(folder, other)
                 records.close(other)
@@ -101,19 +106,20 @@ class StartFault(Request[Any]):
             try:
                 self.fault.heal(folder, record)
             except Exception as error:
-                # After a timeout we do not know what has changed, so the timer must heal again.
-                # Otherwise the host has refused both steps, and cannot have this fault.
+                # After a timeout we do not know what has changed, so leave the timer to retry.
+                # Otherwise both steps were rejected, which means that the host does not support
+                # this fault.
                 if isinstance(refusal, TimeoutError) or isinstance(error, TimeoutError):
                     raise refusal from error
             records.close(record, stage="refused")
             raise
         if records.exists(record.id):
             records.note(record, began=time.time())
-        else:  # the injection was so slow that the fault ended first
+        else:  # the injection was so slow that the fault has already expired
             self.fault.heal(folder, record)
 
     def _time(self, folder: str, record: Record) -> None:
-        """Run the timer: wait for the deadline, and then heal until that succeeds."""
+        """Wait for the deadline, then heal the fault, retrying until it succeeds."""
         records, delays = Records(folder), iter(RETRY_SECONDS)
         with suppress(Exception):  # it is better to heal early than never
             self._await_end(folder, record)
@@ -121,7 +127,7 @@ class StartFault(Request[Any]):
             try:
                 with records.lock():
                     _end(folder, record)
-            except Exception:  # after any error the fault is still active
+            except Exception:  # whatever the error, the fault is still active
                 time.sleep(next(delays, RETRY_SECONDS[-1]))
 
     def _await_end(self, folder: str, record: Record) -> None:
@@ -132,11 +138,11 @@ class StartFault(Request[Any]):
                     if records.exists(record.id):
                         before = self.fault.prepare(folder)
                         self.fault.inject(folder, record._replace(before=before))
-                due = max(due + self.every, since_boot())  # skip the turns that were missed
+                due = max(due + self.every, since_boot())  # skip any missed repetitions
             until_due = max(0.0, due - since_boot())
             time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
             if self.fault.is_over(folder, record):
-                with records.lock():  # look again, in case the injection had not finished
+                with records.lock():  # check again, in case the injection was still in progress
                     if self.fault.is_over(folder, record):
                         return
 
@@ -147,9 +153,9 @@ class ListFaults(Request[list[ActiveFault]]):
 
 
 class EndFaults(Request[Ending]):
-    """Heal the faults that match all filters that are given.
+    """Heal the faults that match all of the given filters.
 
-    With `wait`, also wait for the programs that were stopped to be running again.
+    If `wait` is set, also wait until any stopped programs are running again.
     """
 
     ids: Sequence[str] | None = None
@@ -180,7 +186,7 @@ class EndFaults(Request[Ending]):
 
 
 def _end(folder: str, record: Record) -> None:
-    """Heal a fault and remove its record, unless it has ended. The caller holds the lock."""
+    """Heal a fault and remove its record, if it is still active. The caller must hold the lock."""
     if (records := Records(folder)).exists(record.id):
         decode(record.effect).heal(folder, record)
         records.close(record)

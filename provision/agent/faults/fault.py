@@ -7,22 +7,25 @@ from provision.agent.records.records import Record
 
 
 class Fault(Message):
-    """A way to break a host, as data. `folder` is the host's data folder. Methods raise OSError."""
+    """The base class for faults, which are sent to hosts as messages.
 
-    #: True if a fault that replaces another one takes over that one's `before`.
+    Each method receives the host's data directory as `folder`, and raises OSError on failure.
+    """
+
+    #: True if this fault inherits the saved state (`before`) of the fault that it replaces.
     inherits: ClassVar[bool] = False
     #: How many seconds the controller waits for the injection.
     timeout: ClassVar[float] = 90
 
     def prepare(self, folder: str) -> Any:
-        """Return the state that becomes `record.before`, as a JSON value. Break nothing yet."""
+        """Return JSON-serializable state to save as `record.before`, without breaking anything."""
 
     def inject(self, folder: str, record: Record) -> None:
         raise NotImplementedError
 
     def heal(self, folder: str, record: Record) -> None:
-        """Undo the fault. This may be called twice, or after only a part of the injection."""
+        """Undo the fault. This must be safe to call twice, or after a partial injection."""
 
     def is_over(self, folder: str, record: Record) -> bool:
-        """Return True if something other than healing has ended the fault."""
+        """Return True if the fault is no longer in effect even though it was not healed."""
         return False

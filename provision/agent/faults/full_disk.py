@@ -1,6 +1,6 @@
-"""Fill this host's disk (provision/agent/disk.py) with one file.
+"""Fill this host's disk (provision/agent/disk.py) with a large file.
 
-The file's blocks are reserved and not written, so they take no room on the machine's disk.
+The file's blocks are allocated but never written, so they take up no space on the real disk.
 """
 
 import errno
@@ -11,9 +11,10 @@ from provision.agent.faults.fault import Fault
 from provision.agent.files import sync
 from provision.agent.records.records import Record, Records
 
-#: The second takes a last block, for which the first would need another to list it.
+#: The second file claims the last block, which the first could not do without an extra metadata
+#: block.
 NAMES = ("filler", "filler.rest")
-#: Programs may free blocks meanwhile.
+#: Try several times, because programs may free blocks in the meantime.
 TRIES = 10
 
 
@@ -42,7 +43,7 @@ def fill(disk: Disk) -> None:
             except OSError as error:
                 if error.errno != errno.ENOSPC:
                     raise
-            os.fsync(file)  # it outlasts a power cut
+            os.fsync(file)  # so that the file survives a power cut
             if not (free := os.fstatvfs(file.fileno()).f_bavail):
                 return
     raise OSError(f"Could not fill the disk completely (free blocks: {free}).")

@@ -1,8 +1,9 @@
-"""Add and remove the iptables rules of a fault. faultline/faults/network/ decides what they are.
+"""Add and remove a fault's iptables rules, as planned in faultline/faults/network/.
 
-The rules are in our own chains, which are named after the cluster. INPUT and OUTPUT jump to these
-first, so that no other rule accepts a packet earlier. Each rule has its fault's ID as a comment, by
-which it is removed, and a chain is removed with its last rule. Other rules are never touched.
+The rules live in our own chains, which are named after the cluster. INPUT and OUTPUT jump to these
+chains first, so that no other rule can accept a packet before ours see it. Each rule is tagged with
+its fault's ID in a comment so that it can be removed later. Empty chains are deleted, and unrelated
+rules are never touched.
 """
 
 from collections.abc import Sequence
@@ -13,7 +14,10 @@ from provision.agent.commands import run
 
 
 class Rule(TypedDict):
-    """`hook` is INPUT or OUTPUT. `text` is the rest of the rule, such as "-s 10.0.0.1 -j DROP"."""
+    """An iptables rule.
+
+    `hook` is INPUT or OUTPUT, and `text` is the rest of the rule, such as "-s 10.0.0.1 -j DROP".
+    """
 
     table: str
     hook: str
@@ -21,12 +25,15 @@ class Rule(TypedDict):
 
 
 def chain(cluster: str, hook: str) -> str:
-    """Return the name of our chain, at most 28 characters: a cluster's name has at most 12."""
+    """Return the name of the cluster's chain for `hook`.
+
+    Cluster names have at most 12 characters, so this fits the iptables limit of 28.
+    """
     return f"FL-{cluster}-{hook.removesuffix('PUT').lower()}"
 
 
 def line(cluster: str, fault: str, rule: Rule) -> str:
-    """Return the arguments with which iptables appends a rule."""
+    """Return the iptables arguments that append a rule."""
     return f"-A {chain(cluster, rule['hook'])} -m comment --comment {fault} {rule['text']}"
 
 
@@ -35,8 +42,8 @@ def listing(table: str) -> list[str]:
 
 
 def add(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
-    """Add each table's rules in one step, with our chains and their jumps if they are missing."""
-    # List all tables first: if one is missing, `remove` fails too, so nothing may be added.
+    """Add a fault's rules atomically to each table, creating our chains if necessary."""
+    # List every table before adding anything. If one is missing, `remove` could not clean up.
     present = {table: listing(table) for table in _hooks(rules)}
     for table, hooks in _hooks(rules).items():
         lines = []
@@ -51,7 +58,7 @@ def add(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
 
 
 def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
-    """Remove a fault's rules, and our chains if they are then empty."""
+    """Remove a fault's rules, and delete any of our chains that end up empty."""
     for table, hooks in _hooks(rules).items():
         present = listing(table)
         for hook in hooks:
@@ -62,7 +69,7 @@ def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
                 _restore(table, [f"-D{rule.removeprefix('-A')}" for rule in ours])
             if ours == in_chain and f"-N {name}" in present:
                 jumps = [f"-D {hook} -j {name}"] * present.count(f"-A {hook} -j {name}")
-                with suppress(OSError):  # another fault may have begun to use it
+                with suppress(OSError):  # another fault may have started using the chain
                     _restore(table, [*jumps, f"-X {name}"])
 
 

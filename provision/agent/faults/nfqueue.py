@@ -1,8 +1,9 @@
-"""Delay incoming packets with an NFQUEUE, where the kernel has no netem.
+"""Delay incoming packets with NFQUEUE on kernels that do not have netem.
 
-The packets stay in the kernel: only their numbers come here, over netlink
-(linux/netfilter/nfnetlink_queue.h). As in netem, each waits for its own time, uniform within the
-delay plus or minus the jitter. Beyond LIMIT waiting packets, further ones pass at once.
+The packets stay in the kernel, and only their IDs are sent to us over netlink (see
+linux/netfilter/nfnetlink_queue.h). As with netem, each packet's delay is drawn uniformly from the
+configured delay plus or minus the jitter. Once LIMIT packets are waiting, new packets pass through
+without delay.
 """
 
 import heapq
@@ -20,17 +21,17 @@ from provision.agent.faults import daemon
 from provision.agent.faults.tc import LIMIT
 from provision.agent.records.records import since_boot
 
-#: Queue numbers, far from the low ones that people write into their rules.
+#: Use high queue numbers to avoid the low ones that are common in handwritten rules.
 NUMBERS = range(1 << 15, 1 << 16)
-#: The most packets that are read, or let go, before the other has its turn.
+#: The maximum number of packets to read or release at a time, so that neither task starves.
 BATCH = 64
 BUFFER_BYTES = 32 << 20
-LONGEST_SLEEP_SECONDS = 1.0  # select does not count a suspension of the machine
-STOP_SECONDS = 20.0  # after this, the daemon is killed, and the packets that it holds are lost
+LONGEST_SLEEP_SECONDS = 1.0  # select's timeout does not advance while the machine is suspended
+STOP_SECONDS = 20.0  # after this, the daemon is killed and any queued packets are lost
 
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
-PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # types of messages
-REQUEST, ACK = 1, 4  # their flags
+PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # message types
+REQUEST, ACK = 1, 4  # message flags
 COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5  # attributes of CONFIG
 VERDICT_HEADER = 2  # the attribute of VERDICT
 BIND, COPY_META, ACCEPT = b"\1\0\0\0", b"\0\0\0\0\1", b"\0\0\0\1"
@@ -38,13 +39,13 @@ FAIL_OPEN, GSO = 1, 4  # a full queue drops nothing; large packets stay whole
 
 
 class PacketQueue:
-    """A queue that this process has bound. Raises OSError."""
+    """An NFQUEUE bound to this process. Methods raise OSError on failure."""
 
     def __init__(self) -> None:
         self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
         self.socket.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)
         for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
-            with suppress(PermissionError):  # only the machine's root may exceed net.core.rmem_max
+            with suppress(PermissionError):  # only real root can exceed net.core.rmem_max
                 self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
         flags = (FAIL_OPEN | GSO).to_bytes(4)
         settings = {COMMAND: BIND, PARAMETERS: COPY_META, MASK: flags, FLAGS: flags}
@@ -55,7 +56,7 @@ class PacketQueue:
         raise OSError(error, os.strerror(error))
 
     def arrived(self) -> list[bytes]:
-        """Return the numbers of new packets, without waiting."""
+        """Return the IDs of newly queued packets, without blocking."""
         packets: list[bytes] = []
         with suppress(BlockingIOError):
             while len(packets) < BATCH:
@@ -70,8 +71,8 @@ class PacketQueue:
             self.socket.send(b"".join(verdicts))
 
     def close(self, held: list[bytes]) -> None:
-        """Let all packets go: the kernel drops those that a closed queue has."""
-        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))  # new ones pass now
+        """Release all packets and close the queue. The kernel would drop any that were left."""
+        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))  # stop queueing new packets
         for start in range(0, len(held), BATCH):
             self.accept(held[start : start + BATCH])
         while packets := self.arrived():
@@ -86,8 +87,11 @@ class PacketQueue:
 
 
 def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: int) -> None:
-    """Delay packets `until` that time since boot, or until the descriptor `stop` is readable."""
-    held: list[tuple[float, bytes]] = []  # a heap, by the time at which each is due
+    """Delay packets until the deadline passes or the `stop` descriptor becomes readable.
+
+    The deadline, `until`, is in seconds since boot.
+    """
+    held: list[tuple[float, bytes]] = []  # a heap ordered by release time
     while (now := since_boot()) < until:
         wait = min(held[0][0] if held else until, until, now + LONGEST_SLEEP_SECONDS) - now
         if stop in select.select([queue.socket.fileno(), stop], [], [], max(0.0, wait))[0]:
@@ -104,9 +108,10 @@ def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: in
 
 
 def start(seconds: float, delay: float, jitter: float) -> list[int]:
-    """Start a daemon that delays a new queue's packets for `seconds`, or until `stop`.
+    """Create a queue and start a daemon that delays its packets.
 
-    Return the queue's number, and the daemon's process ID and start time.
+    The daemon runs for `seconds`, or until `stop` is called. Return the queue number, followed by
+    the daemon's PID and start time.
     """
     try:
         queue = PacketQueue()
@@ -129,7 +134,7 @@ def start(seconds: float, delay: float, jitter: float) -> list[int]:
 
 
 def stop(pid: int, start: int) -> None:
-    """Have the daemon release all packets, and wait until it has exited."""
+    """Tell the daemon to release all packets, and wait for it to exit."""
     deadline = time.monotonic() + STOP_SECONDS
     while (process := processes.find(pid, start)).is_alive:
         process.send(signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL)

@@ -10,7 +10,7 @@ from provision.agent.records.records import Record
 
 
 class Hold(TypedDict):
-    """A delay by NFQUEUE, for `seconds`. `senders` has the hosts' addresses by name."""
+    """An NFQUEUE delay that lasts `seconds`. `senders` maps host names to addresses."""
 
     senders: dict[str, str]
     seconds: float
@@ -19,9 +19,9 @@ class Hold(TypedDict):
 
 
 class Partition(Fault):
-    """Firewall rules, with a `queue` of tc or a `hold` if packets are slowed instead of dropped.
+    """Drop packets with firewall rules, or slow them down with tc (`queue`) or NFQUEUE (`hold`).
 
-    `ports` are the ones that the rules select, if any. `fab heal` tests them.
+    `ports` lists any ports that the rules are restricted to, so that `fab heal` can test them.
     """
 
     cluster: str
@@ -31,7 +31,7 @@ class Partition(Fault):
     hold: Hold | None = None
 
     def prepare(self, folder: str) -> list[int] | None:
-        """Start the process that holds packets. Return its queue's number, its ID and its start."""
+        """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
         if not self.hold:
             return None
         # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
@@ -59,14 +59,14 @@ class Partition(Fault):
 
 
 class StallClients(Fault):
-    """On a host without a firewall: create the `files` that make our Redis clients stall."""
+    """Simulate a partition without a firewall by creating `files` that stall our Redis clients."""
 
     files: Sequence[str]
 
     def inject(self, folder: str, record: Record) -> None:
         for path in map(Path, self.files):
             path.parent.mkdir(exist_ok=True)
-            path.parent.chmod(0o755)  # the workers list it, whatever root's umask is
+            path.parent.chmod(0o755)  # workers must be able to list it, regardless of umask
             path.touch()
 
     def heal(self, folder: str, record: Record) -> None:

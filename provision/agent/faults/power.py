@@ -1,9 +1,9 @@
-"""Cut this host's power, and bring it back.
+"""Simulate a power cut on this host, and restore power afterwards.
 
-A cut has two steps, so that several hosts stop before any of them dies. `PowerCut` freezes all
-processes, and `FinishPowerCut` kills them and drops what they have not synced. For that it replaces
-the disk image (provision/agent/disk.py) with a copy, which has only what reached the device.
-supervisord keeps running, because it has to start the programs again.
+A power cut has two steps, so that all affected hosts stop before any of them dies. `PowerCut`
+freezes all processes, and `FinishPowerCut` kills them and discards their unsynced writes. It does
+that by replacing the disk image (provision/agent/disk.py) with a copy, which contains only the data
+that reached the device. supervisord keeps running so that it can restart the programs.
 """
 
 import json
@@ -27,16 +27,16 @@ from provision.agent.protocol import Request
 from provision.agent.records.records import Record
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
-#: Most seconds until the moment of a cut: this host's clock may be wrong.
+#: The maximum number of seconds to wait for the scheduled time, in case this host's clock is wrong.
 LONGEST_WAIT = 2.0
-#: Seconds after which a disk that is still being written is given up.
+#: How long to wait for writes to the disk to stop before giving up.
 QUIET_SECONDS = 60.0
-#: The columns of a device's `stat` with its writes, requests in flight, and discards.
+#: Column indexes in a block device's `stat` file.
 WRITES, IN_FLIGHT, DISCARDS = 4, 8, 11
 
 
 class PowerCut(Fault):
-    """Freeze all programs at a `moment`, in seconds since the epoch."""
+    """Freeze all programs at `moment`, a Unix timestamp."""
 
     moment: float = 0
 
@@ -52,7 +52,7 @@ class PowerCut(Fault):
 
 
 class Losses(TypedDict):
-    """The process IDs of the programs by name, and the bytes that files have lost by path."""
+    """The outcome of a power cut: each killed program's PID, and the bytes lost from each file."""
 
     killed: dict[str, int]
     shortened: dict[str, int]
@@ -86,7 +86,7 @@ def freeze(data: str, moment: float) -> None:
 
 
 def power_on(data: str, ending: Collection[str]) -> None:
-    """Finish a cut that was interrupted, and start the programs that should be running."""
+    """Finish any interrupted power cut, then start the programs that should be running."""
     with (disk := Disk(data)).lock():
         _cut_if_due(data)
         if disk.image.exists():
@@ -104,13 +104,16 @@ def _cut_if_due(data: str) -> None:
         disk.mount()
         Path(data, DONE).write_text(json.dumps([killed, _drop_cache(disk, data)]))
     finally:
-        Path(data, DUE).unlink()  # a cut that fails must not keep the host down
+        Path(data, DUE).unlink()  # a failed power cut must not keep the host down
         disk.copy.unlink(missing_ok=True)
         disk.mount()
 
 
 def _processes(data: str) -> ProcessTree:
-    """Return supervisord's descendants. Ask it something first: a dead one's ID may be reused."""
+    """Return supervisord's descendants.
+
+    The caller must first check that supervisord is alive, because its PID could have been reused.
+    """
     pid = int(Path(data, "run/supervisord.pid").read_text())
     return ProcessTree(processes.look(pid), with_top=False)
 
@@ -133,10 +136,10 @@ def _kill(data: str) -> dict[str, int]:
 def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
     device = disk.device()
     assert device  # noqa: S101 - it was just mounted
-    # While this is open, the file system is only taken out of sight, and does not write its cache.
+    # While this descriptor is open, unmounting only detaches the file system and does not flush it.
     with opened(disk.point) as old:
         disk.unmount()
-        for other in _others(data, os.stat("redis", dir_fd=old)):
+        for other in _unsupervised_writers(data, os.stat("redis", dir_fd=old)):
             ProcessTree(other, with_top=True).kill()
         deadline, copied = time.monotonic() + QUIET_SECONDS, None
         while (counts := _counts(device)) != copied or counts[1]:
@@ -162,11 +165,12 @@ def _counts(device: Path) -> list[int]:
     return [int(columns[number]) for number in (WRITES, IN_FLIGHT, DISCARDS)]
 
 
-def _others(data: str, redis: os.stat_result) -> list[Process]:
-    """Return the word count's processes that can write the disk, and are not supervisord's.
+def _unsupervised_writers(data: str, redis: os.stat_result) -> list[Process]:
+    """Find word count processes that can write to the disk but are not managed by supervisord.
 
-    These are commands on this host, the checkpoint of a Redis that was killed, and workers of this
-    machine's other hosts that have a file there open. `redis` is the status of Redis' folder.
+    These include commands running on this host, a checkpoint process left behind by a killed Redis,
+    and workers on other local hosts that have a file open on the disk. `redis` is the stat result
+    for the Redis directory.
     """
     own = Path(data, "etc/wc.json")
     found = []

@@ -1,7 +1,7 @@
-"""Kill, pause and stop a supervised program.
+"""Kill, pause or stop a supervised program.
 
-`record.before` is the ID and start time of its main process, so a process that has been restarted
-in the meantime is never signalled by mistake.
+`record.before` holds the PID and start time of the main process, so that a restarted process is
+never signalled by mistake.
 """
 
 from contextlib import suppress
@@ -34,7 +34,7 @@ def _resume(record: Record, *, with_children: bool = False) -> None:
 
 
 class Kill(Fault):
-    """SIGKILL, after which supervisord restarts the program."""
+    """Kill a program with SIGKILL and let supervisord restart it."""
 
     program: str
 
@@ -46,7 +46,7 @@ class Kill(Fault):
 
 
 class Pause(Fault):
-    """SIGSTOP. The fault ends with the process, because its replacement runs normally."""
+    """Pause a program with SIGSTOP. If the process dies, its replacement runs normally."""
 
     program: str
 
@@ -64,7 +64,7 @@ class Pause(Fault):
 
 
 class Stop(Fault):
-    """SIGTERM, or SIGKILL with `kill`, and the program stays down."""
+    """Stop a program with SIGTERM (or SIGKILL if `kill` is set) and keep it down."""
 
     inherits: ClassVar[bool] = True  # a program that is down has no process to identify
     timeout: ClassVar[float] = lifecycle.LONGEST_STOP_SECONDS
@@ -83,7 +83,7 @@ class Stop(Fault):
         lifecycle.start(folder, [self.program], ending=[record.id])
 
     def is_over(self, folder: str, record: Record) -> bool:
-        """Notice a start that bypassed us, such as by supervisorctl or a restart of supervisord."""
+        """Return True if something else, such as supervisorctl, has started the program."""
         with suppress(OSError):
             return supervisord.info(folder, self.program)["statename"] in ("STARTING", "RUNNING")
         return False

@@ -1,22 +1,22 @@
-"""Limit and delay outgoing packets with tc. An iptables rule selects the packets."""
+"""Rate-limit and delay outgoing packets with tc. An iptables rule selects the packets."""
 
 import time
 from typing import TypedDict
 
 from provision.agent.commands import run
 
-#: The most packets that may wait on a host.
+#: The maximum number of queued packets per host.
 LIMIT = 50_000
 UNLIMITED = "100gbit"
-#: A removed netem drops the packets that it holds, so healing waits for them: at most so long.
+#: Removing netem drops any queued packets, so healing waits up to this long for them to drain.
 DRAIN_SECONDS = 1.0
 
 
 class Queue(TypedDict):
-    """Packets classified as `HANDLE:1` leave at most at `rate`, each `delay` later.
+    """A tc queue that applies a `rate` limit and a `delay` to packets in class `HANDLE:1`.
 
-    `address` is the host's own: the queue goes on the device that has it. An empty rate means
-    none. `delay` and `jitter` are in seconds.
+    The queue is attached to the device that has the host's `address`. An empty `rate` means no
+    limit. `delay` and `jitter` are in seconds.
     """
 
     handle: str
@@ -30,7 +30,7 @@ def add(queue: Queue) -> None:
     handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
     if not (device := _device(queue)):
         raise OSError(f"No network device has the address {queue['address']}.")
-    if _root_handles(device) - {"0:"}:  # leave the queue of another program or fault alone
+    if _root_handles(device) - {"0:"}:  # never replace another program's or fault's queue
         raise OSError(
             f"{device} already has a queue, and a host can have only one --rate or --delay at a"
             " time. Run `fab heal` first."
@@ -48,7 +48,7 @@ def add(queue: Queue) -> None:
 
 
 def remove(queue: Queue) -> None:
-    """Remove the queue by its exact handle. The device may be gone, and the queue with it."""
+    """Remove the queue with this exact handle, if the queue and its device still exist."""
     handle = f"{queue['handle']}:"
     if (device := _device(queue)) and handle in _root_handles(device):
         time.sleep(min(queue["delay"] + queue["jitter"], DRAIN_SECONDS) if queue["delay"] else 0)

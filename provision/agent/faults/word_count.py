@@ -1,4 +1,4 @@
-"""Faults that only the word count's programs can have: crash points and a wiped Redis."""
+"""Faults that are specific to the word count: crashing a worker and wiping Redis."""
 
 import json
 import signal
@@ -14,9 +14,9 @@ from provision.agent.records.records import Record
 
 
 class ArmCrashPoint(Fault):
-    """Tell a worker to die at a crash point (wc/worker/crash_points.py), through a file.
+    """Write a file that tells a worker to die at a crash point (wc/worker/crash_points.py).
 
-    The worker's `user` writes the file, because root must not follow a link that it has planted.
+    The file is written as the worker's `user`, so that root never follows a planted symlink.
     """
 
     worker: str
@@ -37,10 +37,10 @@ class ArmCrashPoint(Fault):
         self._notify(folder)
 
     def _notify(self, folder: str) -> None:
-        """Have the worker read the file again.
+        """Signal the worker to reread its crash point file.
 
-        SIGUSR1 would kill a worker that is still starting. That one reads the file in any case,
-        after it has installed its handler.
+        A worker that is still starting is skipped, because SIGUSR1 would kill it. It will read the
+        file anyway once it has installed its signal handler.
         """
         with suppress(OSError):
             worker = supervisord.main_process(folder, self.worker)
@@ -50,9 +50,9 @@ class ArmCrashPoint(Fault):
 
 
 class WipeRedis(Fault):
-    """Pause Redis and any child that is writing a checkpoint, delete the files, and kill both.
+    """Pause Redis and any checkpoint process, delete the data files, and kill both processes.
 
-    Neither can write another file, so the next Redis starts empty.
+    Pausing them first stops them from writing new files, so Redis is sure to restart empty.
     """
 
     user: str

@@ -1,15 +1,15 @@
-"""Run a command in namespaces that give it its host's view of this machine.
+"""Run a command in namespaces that make its host look like a separate machine.
 
     python -m provision.agent.programs.isolation SETTING... -- COMMAND...
 
-    name=NAME           its hostname
-    host=NAME:ADDRESS   a line of its /etc/hosts; once for each host
-    sockets=FOLDER      replaces /run/postgresql, where servers with the same port would collide
-    memory              its own System V IPC and /dev/shm, which end with its last process
-    user                where root is an ordinary user of the machine, it is that user again
+    name=NAME           Set the hostname.
+    host=NAME:ADDRESS   Add a line to /etc/hosts. Repeat this for each host.
+    sockets=DIR         Mount DIR over /run/postgresql, so that servers can use the same port.
+    memory              Use private System V IPC and /dev/shm, freed when the last process exits.
+    user                If root is mapped to an ordinary user, run as that user instead.
 
-No other process sees these changes, and all other files stay the machine's. If the kernel refuses a
-step, a line on standard error says so, and the command runs all the same.
+These changes are invisible to other processes, and all other files are still shared with the
+machine. If the kernel rejects a step, a warning goes to standard error and the command runs anyway.
 """
 
 import ctypes
@@ -26,7 +26,7 @@ CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWUSER = 1 << 17, 1 << 26, 1 << 
 MS_NOSUID, MS_NODEV, MS_BIND, MS_REC, MS_SLAVE = 2, 4, 1 << 12, 1 << 14, 1 << 19
 MNT_DETACH = 2
 SHARED_MEMORY, SOCKETS, SCRATCH = "/dev/shm", "/run/postgresql", "/tmp"  # noqa: S108
-#: The user and group of a program whose root stands for the machine's root.
+#: The UID and GID to use if the namespace's root is mapped to the real root.
 NOBODY = 65534
 
 
@@ -36,44 +36,44 @@ def main(words: list[str]) -> NoReturn:
     settings, command = dict(pairs), words[end + 1 :]
     hosts = dict(value.split(":") for key, value in pairs if key == "host")
     if os.geteuid() == 0:
-        _change_view(settings, hosts)
-    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, and so would the command
+        _isolate(settings, hosts)
+    for number in (signal.SIGPIPE, signal.SIGXFSZ):  # the command would inherit SIG_IGN from Python
         signal.signal(number, signal.SIG_DFL)
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
 
 
-def _change_view(settings: dict[str, str], hosts: dict[str, str]) -> None:
+def _isolate(settings: dict[str, str], hosts: dict[str, str]) -> None:
     user = _real_user() if "user" in settings else None
-    with _otherwise("will use the machine's hostname and shared memory"):
+    with _warn_on_failure("will use the machine's hostname and shared memory"):
         _call("unshare", CLONE_NEWNS)
         # Without this, our mounts could propagate to the machine.
         _mount("none", "/", MS_REC | MS_SLAVE)
         if "name" in settings:
-            with _otherwise("will use the machine's hostname"):
+            with _warn_on_failure("will use the machine's hostname"):
                 _set_names(settings["name"], hosts)
         if "memory" in settings:
-            with _otherwise("may leave shared memory behind"):
+            with _warn_on_failure("may leave shared memory behind"):
                 _call("unshare", CLONE_NEWIPC)
                 _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
         if "sockets" in settings and os.path.isdir(SOCKETS):
-            with _otherwise(f"will share {SOCKETS} with other hosts"):
+            with _warn_on_failure(f"will share {SOCKETS} with other hosts"):
                 with suppress(FileExistsError):
                     os.mkdir(settings["sockets"])
-                os.chmod(settings["sockets"], 0o1777)  # noqa: S103 - as /tmp
+                os.chmod(settings["sockets"], 0o1777)  # noqa: S103 - like /tmp
                 _mount(settings["sockets"], SOCKETS, MS_BIND)
         if user:
-            with _otherwise("has no entry in /etc/passwd"):
+            with _warn_on_failure("has no entry in /etc/passwd"):
                 _add_to_passwd(*user)
     if user:
-        if "name" in settings:  # then the network is the host's own
-            with _otherwise("cannot listen on ports below 1024"):
+        if "name" in settings:  # implies that the host has its own network namespace
+            with _warn_on_failure("cannot listen on ports below 1024"):
                 _write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
-        with _otherwise("will appear to run as root"):
+        with _warn_on_failure("will appear to run as root"):
             _become(*user)
 
 
 def _set_names(name: str, hosts: dict[str, str]) -> None:
-    """Set the hostname, and have each host's name resolve to its address and to no other."""
+    """Set the hostname, and make each host's name resolve only to its cluster address."""
     _call("unshare", CLONE_NEWUTS)
     _call("sethostname", name.encode(), ctypes.c_size_t(len(name)))
     lines = [f"{address} {host}" for host, address in hosts.items()]
@@ -81,13 +81,13 @@ def _set_names(name: str, hosts: dict[str, str]) -> None:
         kept = [word for word in line.partition("#")[0].split() if word.lower() not in hosts]
         if len(kept) > 1:
             lines.append(" ".join(kept))
-    _cover("/etc/hosts", "\n".join([*lines, ""]))
+    _mount_over("/etc/hosts", "\n".join([*lines, ""]))
     with suppress(FileNotFoundError):
-        _cover("/etc/hostname", f"{name}\n")
+        _mount_over("/etc/hostname", f"{name}\n")
 
 
 def _real_user() -> tuple[int, int] | None:
-    """Return the user and group that root stands for, if no other user exists in this namespace."""
+    """Return the UID and GID that root maps to in a single-user namespace, or None elsewhere."""
     try:
         users, groups = (_read(f"/proc/self/{kind}_map").split() for kind in ("uid", "gid"))
     except FileNotFoundError:  # this kernel has no user namespaces
@@ -96,24 +96,30 @@ def _real_user() -> tuple[int, int] | None:
 
 
 def _add_to_passwd(uid: int, gid: int) -> None:
-    """Give a user an entry who has none, as in a container that was started with a number."""
+    """Add the user to /etc/passwd if missing, as in a container started with a numeric UID."""
     try:
         pwd.getpwuid(uid)
     except KeyError:
-        _cover("/etc/passwd", f"user{uid}:x:{uid}:{gid}::/:/bin/sh\n{_read('/etc/passwd')}")
+        _mount_over("/etc/passwd", f"user{uid}:x:{uid}:{gid}::/:/bin/sh\n{_read('/etc/passwd')}")
 
 
 def _become(uid: int, gid: int) -> None:
-    """Enter a user namespace in which root has these ids. The kernel's own ids stay the same, so
-    files keep their owner, and root outside can still send signals."""
+    """Enter a user namespace that maps root to the given UID and GID.
+
+    The underlying kernel IDs do not change, so files keep their owner and root can still signal the
+    process from outside.
+    """
     _call("unshare", CLONE_NEWUSER)
     _write("/proc/self/setgroups", "deny")
     _write("/proc/self/uid_map", f"{uid} 0 1")
     _write("/proc/self/gid_map", f"{gid} 0 1")
 
 
-def _cover(path: str, text: str) -> None:
-    """Mount a file with this text over another. It is in a tmpfs that only this mount keeps."""
+def _mount_over(path: str, text: str) -> None:
+    """Bind-mount a file containing `text` over `path`.
+
+    The file lives in a tmpfs that is freed when the mount goes away.
+    """
     _mount("tmpfs", SCRATCH, 0, "tmpfs")
     try:
         _write(f"{SCRATCH}/file", text)
@@ -124,8 +130,8 @@ def _cover(path: str, text: str) -> None:
 
 
 @contextmanager
-def _otherwise(consequence: str) -> Iterator[None]:
-    """Leave the block at a step that the kernel refuses, and print the consequence."""
+def _warn_on_failure(consequence: str) -> Iterator[None]:
+    """Turn an OSError in the block into a warning that explains the `consequence`."""
     try:
         yield
     except OSError as error:
@@ -137,7 +143,7 @@ def _mount(source: str, target: str, flags: int, kind: str = "none") -> None:
 
 
 def _call(function: str, *arguments: object) -> None:
-    """Call a function of the C library. Raises OSError."""
+    """Call a libc function. Raises OSError if it fails."""
     if getattr(LIBC, function)(*arguments) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), function)
 

@@ -1,8 +1,9 @@
-"""The one place that decides whether a program should be running, and that stops and starts it.
+"""Start and stop programs. This is the only module that decides whether a program should run.
 
-A program should be running unless an active fault keeps it down: `stop`, `kill --for` or a power
-cut. When one of several such faults ends, the others still apply. `restart` and `provision` end the
-program's faults when they start it, so the records always agree with what is running.
+A program should be running unless an active fault (`stop`, `kill --for` or a power cut) keeps it
+down. If there are several such faults, it stays down until all of them are healed. `restart` and
+`provision` clear a program's faults when they start it, so the records always match what is
+running.
 """
 
 import os
@@ -17,7 +18,7 @@ from provision.agent.protocol import Request
 from provision.agent.records.records import Record, Records
 
 POLL_SECONDS = 0.01
-#: Seconds after which we kill a program whose reaper has not done so. The reaper may be slowed.
+#: How long to wait for a reaper, which may be throttled, before we kill its program ourselves.
 PATIENCE_SECONDS = process_tree.STOP_SECONDS + 1
 #: The longest that a stop can take. supervisord gives Redis four minutes to save its data.
 LONGEST_STOP_SECONDS = 300
@@ -32,7 +33,10 @@ def kept_down_by(record: Record) -> str:
 
 
 def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> None:
-    """Start those of the programs that no fault keeps down, apart from the `ending` ones (IDs)."""
+    """Start the given programs, except any that an active fault keeps down.
+
+    `ending` lists the IDs of faults to ignore because they are being healed.
+    """
     active = [one for one in Records(folder).all() if one.seconds_left and one.id not in ending]
     kept_down = set(map(kept_down_by, active))
     wanted = set() if ALL_PROGRAMS in kept_down else set(map(supervisord.short_name, names))
@@ -44,15 +48,16 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
 
 
 def await_start(folder: str, name: str) -> None:
-    """Wait until a program that is starting has run for a second. Raises OSError if it exits."""
+    """Wait until a newly started program has been up for a second. Raises OSError if it exits."""
     if _leave_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
         raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
 
 
 def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
-    """Stop programs, and wait until they are gone. With `kill` they get no chance to clean up."""
+    """Stop programs and wait for them to exit. With `kill`, they get no chance to clean up."""
     for name in names:
-        # If we killed it first, supervisord would restart it. Once paused, it ignores SIGTERM.
+        # If we killed it now, supervisord would restart it. Pause it so that it cannot handle
+        # SIGTERM.
         if kill and (main := supervisord.main_process(folder, name)).is_alive:
             process_tree.of(main, with_children=True).pause()
         request_stop(folder, name)
@@ -61,8 +66,8 @@ def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
 
 
 def request_stop(folder: str, name: str) -> None:
-    """Have supervisord send SIGTERM to a program, and not restart it."""
-    # supervisord refuses this between an exit and the next start.
+    """Ask supervisord to send SIGTERM to a program and not restart it."""
+    # supervisord rejects the request while the program is waiting to be restarted.
     while not supervisord.stop(folder, program := supervisord.info(folder, name)):
         if program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
             return
@@ -77,13 +82,13 @@ def await_stop(folder: str, name: str, *, kill: bool) -> None:
             process_tree.kill_program(process_tree.main_process(top.pid), with_children=True)
         elif not was_reminded and _has_executed(top):
             top.send(signal.SIGTERM)  # the first one is lost if supervisord had only just forked
-            process_tree.ProcessTree(top, with_top=True).resume()  # if paused, it could not react
+            process_tree.ProcessTree(top, with_top=True).resume()  # it cannot exit while paused
             was_reminded = True
         time.sleep(POLL_SECONDS)
 
 
 class StartPrograms(Request[None]):
-    """End the faults that keep programs down, and start them. Wait for those in `awaited`."""
+    """Start programs and clear any faults that keep them down, then wait for the `awaited` ones."""
 
     names: Sequence[str]
     awaited: Sequence[str] = ()
@@ -103,7 +108,7 @@ class StartPrograms(Request[None]):
 
 
 class RestartPrograms(Request[None]):
-    """Stop programs, and then do `StartPrograms`. With `empty`, delete their logs and data."""
+    """Restart programs. If `empty` is set, delete their logs and data while they are down."""
 
     names: Sequence[str]
     awaited: Sequence[str] = ()
@@ -114,7 +119,7 @@ class RestartPrograms(Request[None]):
         if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
             raise OSError("The host is powered off. Run `fab power-on` first.")
         others = [p["name"] for p in supervisord.programs(folder) if p["group"] == self.stop_group]
-        stop(folder, [*others, *self.names], kill=self.empty)  # without data, nothing needs saving
+        stop(folder, [*others, *self.names], kill=self.empty)  # no need to save before deleting
         for name in self.names if self.empty else ():
             _delete_data(folder, name)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
@@ -146,7 +151,7 @@ def _has_executed(process: processes.Process) -> bool:
 
 
 def _delete_data(folder: str, name: str) -> None:
-    """Delete a program's logs and files. Its user does that, so that root follows no links."""
+    """Delete a program's logs and data. The data is deleted as its owner, in case of symlinks."""
     from provision.agent import commands  # noqa: PLC0415 - most faults need no subprocess
 
     for log in Path(folder, "log").glob(f"{name}.log*"):

@@ -1,13 +1,14 @@
-"""Prepare a program's folder before each start, as the program's user and in that folder.
+"""Prepare a program's directory before each start. Runs in that directory as the program's user.
 
     python -m provision.agent.programs.prepare STATE ARCHIVE [INIT...]
 
-A file of the ARCHIVE is unpacked once, and again only if the archive has another version of it: the
-program may write its files. The command INIT runs until it has succeeded once, while the folder has
-nothing of the program's. After a try that failed or was killed, the next begins in an empty folder.
+The program may modify its files, so a file is only unpacked again when its version in ARCHIVE
+changes. The INIT command runs on each start until it succeeds, provided that the program has not
+written any data yet. If INIT fails or is killed, the directory is emptied before the next attempt.
 
-The record of this is in the folder STATE, as some programs refuse a folder that is not empty. That
-folder's time of change tells ready.py when the program itself began. Exit codes: 0 done, 1 failed.
+Progress is recorded in a separate STATE directory, because some programs insist on an empty data
+directory. ready.py uses the modification time of STATE to tell when the program itself started. The
+exit code is 0 on success and 1 on failure.
 """
 
 import json
@@ -24,13 +25,18 @@ from zlib import crc32
 
 from provision.agent import files
 
-#: An INIT that leaves the folder empty gets this file, or it would run again.
+#: A marker file, created if INIT leaves the directory empty so that it does not run again.
 INITIALIZED = ".initialized"
 
 
 class Preparation(TypedDict):
-    """``files``: the version of each file that was unpacked. ``init``: the command that succeeded.
-    ``unfinished``: all in the folder is from a first start that has not reached the program."""
+    """A record of how a program's directory has been prepared.
+
+    - ``files``: the version of each unpacked file.
+    - ``init``: the init command that succeeded.
+    - ``unfinished``: True if the first-time setup has not completed, so the directory is safe to
+      empty.
+    """
 
     files: dict[str, list[int]]
     init: list[str]
@@ -74,12 +80,12 @@ def main(state: str, archive: str, *words: str) -> int:
 
 
 def _version(member: tarfile.TarInfo) -> list[int]:
-    """The time of a file in the archive is a checksum of its content."""
+    """Return the values that identify a file's version. In the archive, mtime holds a checksum."""
     return [int(member.mtime), member.size, member.mode]
 
 
 def _is_as_shipped(path: str) -> bool:
-    """Return True if nothing has written a file since it was unpacked: its time is its checksum."""
+    """Return True if a file is unmodified, meaning that its mtime still matches its checksum."""
     if os.path.islink(path) or not os.path.isfile(path):
         return False
     seconds = os.stat(path).st_mtime
@@ -87,7 +93,7 @@ def _is_as_shipped(path: str) -> bool:
 
 
 def _adopted(tar: tarfile.TarFile) -> Preparation:
-    """Return a record for a folder without one, which keeps the files that the program wrote."""
+    """Build the initial record for a directory, preserving any files that the program modified."""
     written = (m for m in tar if os.path.isfile(m.name) and not _is_as_shipped(m.name))
     return Preparation(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
 
@@ -125,8 +131,8 @@ def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
 
 
 def _run(init: list[str]) -> str:
-    """Return how a command failed, or ""."""
-    # The shell also runs a script without #!, as it does for the program itself.
+    """Run the init command, and return a description of the failure, or "" on success."""
+    # Go through the shell so that scripts without a shebang work, as they do for the program.
     code = subprocess.call(["/bin/sh", "-c", 'exec "$@"', "init", *init])
     if code < 0:
         return f"was killed by signal {-code}"
@@ -134,7 +140,7 @@ def _run(init: list[str]) -> str:
 
 
 def _sync_all() -> None:
-    """Have all files on disk before the record says so: a power cut would leave them empty."""
+    """Sync all files before the record is saved, so that a power cut cannot leave them empty."""
     for folder, _, names in os.walk("."):
         for path in (Path(folder, name) for name in (*names, ".")):
             if (path.is_file() or path.is_dir()) and not path.is_symlink():
@@ -143,11 +149,14 @@ def _sync_all() -> None:
 
 
 def _save(path: Path, record: Preparation) -> None:
-    """Replace the record, durably: after a power cut an old one could have the folder emptied."""
+    """Save the record durably.
+
+    After a power cut, a stale record could cause the program's data to be deleted.
+    """
     if path.exists() and path.read_text() == json.dumps(record):
         return
     files.replace(path, json.dumps(record))
-    os.utime(path.parent, (0, 0))  # the program has not begun
+    os.utime(path.parent, (0, 0))  # marks the program as not started yet
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""All processes of a program, and signals that reach every one of them.
+"""Find and signal all of a program's processes.
 
-A process group does not hold them: PostgreSQL's backends and daemons leave it. But a program's
-reaper (reaper.py) adopts its orphans, so they all stay the reaper's descendants.
+A process group is not enough, because daemons and PostgreSQL backends leave it. Instead, we rely on
+the program's reaper (reaper.py), which adopts orphans and so remains an ancestor of every process.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ from cgroups.processes import Process
 
 #: The signal that tells a reaper to kill its program without recording an unexpected exit.
 KILL_PROGRAM = signal.SIGUSR1
-#: Time that a program has to end after SIGTERM.
+#: How long a program gets to exit after SIGTERM.
 STOP_SECONDS = 10.0
-#: Time limit for the effect of a signal.
+#: How long to wait for a signal to take effect.
 EFFECT_SECONDS = 30.0
 POLL_SECONDS = 0.005
-#: The reaper's module, and its name in programs that an earlier version started.
+#: The reaper's module name in the current version and in older versions.
 REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
 
 
 def descendants(pid: int) -> list[Process]:
-    """Return the living descendants of a process: parents before children, older ones first."""
+    """Return a process's live descendants, with parents before children and siblings by age."""
     children = defaultdict(list)
     for process in processes.all_processes():
         children[process.parent].append(process)
@@ -42,16 +42,16 @@ def is_reaper(pid: int) -> bool:
 
 
 def main_process(pid: int) -> Process:
-    """Return the process that a reaper has started, or process `pid` if that is not a reaper."""
+    """Return the reaper's main child if `pid` is a reaper, or otherwise the process itself."""
     members = descendants(pid) if is_reaper(pid) else []
     return members[0] if members else processes.look(pid)
 
 
 def of(main: Process, *, with_children: bool = False) -> ProcessTree:
-    """Return the processes that a fault on a program must reach.
+    """Return the processes that a fault should affect, given a program's main process.
 
-    For the user's programs, these are all descendants of the reaper. For the word count's, it is
-    the main process alone, unless `with_children` is set.
+    For a user's program, this is every descendant of the reaper. For a built-in program, it is only
+    the main process, unless `with_children` is set.
     """
     if is_reaper(main.parent):
         return ProcessTree(processes.look(main.parent), with_top=False)
@@ -59,11 +59,11 @@ def of(main: Process, *, with_children: bool = False) -> ProcessTree:
 
 
 def kill_program(main: Process, *, with_children: bool = False) -> None:
-    """Kill the processes that `of` selects, and wait until supervisord can see the exit."""
+    """Kill a program's processes, and wait until supervisord can see that it has exited."""
     tree = of(main, with_children=with_children)
     if not tree.with_top:
         tree.top.send(KILL_PROGRAM)
-        tree.top.send(signal.SIGCONT)  # `slow` stops the reaper too, as does a pause at its start
+        tree.top.send(signal.SIGCONT)  # `slow` or an early `pause` may have stopped the reaper
     tree.kill()
     deadline = time.monotonic() + EFFECT_SECONDS
     while _alive([tree.top]):
@@ -71,27 +71,27 @@ def kill_program(main: Process, *, with_children: bool = False) -> None:
 
 
 class ProcessTree(NamedTuple):
-    """A process, its descendants, or both. Methods raise TimeoutError if one does not react."""
+    """A process, its descendants, or both. Methods raise TimeoutError if a signal has no effect."""
 
     top: Process
     with_top: bool
     with_descendants: bool = True
 
     def members(self) -> list[Process]:
-        """Return the living members, parents first."""
+        """Return the live processes in the tree, parents first."""
         below = descendants(self.top.pid) if self.with_descendants else []
         if not (top := _alive([self.top])):
             return []
         return top + below if self.with_top else below
 
     def pause(self) -> None:
-        """Stop all members, including those that are forked meanwhile."""
+        """Pause every process in the tree, including any that are forked in the meantime."""
         deadline = time.monotonic() + EFFECT_SECONDS
         stopped_before: set[int] = set()
         while True:
             members = self.members()
             stopped = {member.pid for member in members if _is_stopped(member, members)}
-            # Twice in a row: the loop that slows by signals may have been about to continue one.
+            # Check twice in a row, because the throttling loop may be about to resume a process.
             if not (running := [one for one in members if one.pid not in stopped & stopped_before]):
                 return
             for member in running:
@@ -104,12 +104,13 @@ class ProcessTree(NamedTuple):
             member.send(signal.SIGCONT)
 
     def kill(self) -> None:
-        """Kill all members, and wait until they are gone."""
+        """Kill every process in the tree, and wait for them to exit."""
         deadline = time.monotonic() + EFFECT_SECONDS
         members: list[Process] = []
-        # Without a reaper, the death of a parent takes its children out of the tree.
+        # Remember earlier members. Without a reaper, children leave the tree when their parent
+        # dies.
         while members := list({m[:2]: m for m in [*_alive(members), *self.members()]}.values()):
-            # All stop first, so that none acts on the death of another.
+            # Stop them all first, so that none can react to another's death.
             for member in members:
                 member.send(signal.SIGSTOP)
             for member in reversed(members):
@@ -126,9 +127,9 @@ def _alive(members: list[Process]) -> list[Process]:
 
 
 def _is_stopped(member: Process, members: list[Process]) -> bool:
-    """Return True if no thread of a process runs, and another SIGSTOP is pending.
+    """Return True if all of a process's threads are stopped and another SIGSTOP is pending.
 
-    The loop that slows by signals (cgroups/slowing.py) continues no such process.
+    The pending signal tells the throttling loop (cgroups/slowing.py) not to resume the process.
     """
     idle = {"T", "t", *processes.GONE}
     if any(one.parent == member.pid and one.state == "T" for one in members):

@@ -12,16 +12,19 @@ from provision.agent.programs import process_tree, supervisord
 from provision.agent.protocol import Request
 
 ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
-#: For so many seconds after a new start, a reason says when the program ended.
+#: For this long after a restart, the not-ready reason includes the time of the last exit.
 RECENT_SECONDS = 10
-#: Most bytes of a program's output in a reason.
+#: The maximum amount of program output to include in a not-ready reason.
 OUTPUT_BYTES = 300
 #: What a program's start script prints if its command is misspelt.
 NOT_FOUND = "no such program on this host"
 
 
 class NotReady(TypedDict):
-    """`ended_at` is the time of a recent exit, or 0. If it `is_final`, waiting will not help."""
+    """The reason why a program is not ready.
+
+    `ended_at` is the time of a recent exit, or 0. `is_final` is True if waiting will not help.
+    """
 
     reason: str
     ended_at: int
@@ -29,12 +32,17 @@ class NotReady(TypedDict):
 
 
 class AwaitReady(Request[dict[str, NotReady]]):
-    """Wait for at most `seconds`, and return the programs that are not ready by then.
+    """Wait up to `seconds` for programs to become ready, and return any that are still not ready.
 
-    `checks` has a check for each program's name. With "" it must have run for a second. With
-    tcp:ADDRESS:PORT it must accept connections, with http:ADDRESS:PORT/PATH it must answer with a
-    status below 400, and with "run" its check script must succeed. With `steady`, no program may
-    exit in the second after that: a daemon answers until its main process exits.
+    `checks` maps each program's name to its readiness check:
+
+    - "": the program has been running for a second.
+    - "tcp:ADDRESS:PORT": the program accepts connections.
+    - "http:ADDRESS:PORT/PATH": the program responds with a status below 400.
+    - "run": the program's check script succeeds.
+
+    If `steady` is set, the programs must also stay up for another second. This catches programs
+    that daemonize, which respond only until their main process exits.
     """
 
     checks: Mapping[str, str]
@@ -69,7 +77,7 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
 
 
 def _examine(folder: str, name: str, check: str) -> NotReady:
-    """Return why a program is not ready. The reason is "" if it is."""
+    """Check whether a program is ready. The returned reason is empty if it is."""
     try:
         info = supervisord.info(folder, name)
     except OSError as error:
@@ -95,14 +103,14 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
 
 
 def _not_found(log: str) -> str:
-    """Return a log's last line if it is the start script's about a misspelt command, or ""."""
+    """Return the log's last line if it reports that the command was not found, or else ""."""
     with suppress(OSError), open(log, "rb") as file:
-        line = _end(file.fileno()).rpartition("\n")[2]
+        line = _tail(file.fileno()).rpartition("\n")[2]
         return line if line.endswith(NOT_FOUND) else ""
     return ""
 
 
-def _end(file: int) -> str:
+def _tail(file: int) -> str:
     start = max(0, os.fstat(file).st_size - OUTPUT_BYTES)
     return os.pread(file, OUTPUT_BYTES, start).decode(errors="replace").strip()
 
@@ -122,7 +130,10 @@ def _check(data: str, name: str, where: str) -> str:
 
 
 def _run_reason(data: str, name: str) -> str:
-    """Run a program's check, whose script changes the user; end what it has left running."""
+    """Run a program's readiness script, and return why it failed, or "" on success.
+
+    The script drops privileges itself. Any processes that it leaves behind are killed.
+    """
     import subprocess  # noqa: PLC0415 - slow
     import tempfile  # noqa: PLC0415
 
@@ -143,7 +154,7 @@ def _run_reason(data: str, name: str) -> str:
             with suppress(ProcessLookupError, PermissionError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
-        printed = " ".join(_end(output.fileno()).split())
+        printed = " ".join(_tail(output.fileno()).split())
     if not failure:
         return ""
     return f"readiness check {failure}: {printed}" if printed else f"readiness check {failure}"

@@ -1,16 +1,16 @@
-"""The parent of a user's program: no process of the program escapes it, or outlives it.
+"""The parent process for a user's program, which makes sure that no process is left behind.
 
     python -m provision.agent.programs.reaper FOLDER GROUP -- COMMAND...
 
-supervisord starts the reaper as root, and the reaper starts the command. As a child subreaper
-(prctl(2)) it adopts the program's orphans, so that faults can find them. When the main process
-ends, the reaper kills all others, and then ends with the same status. It records that exit, unless
-one of these signals has asked for it:
+supervisord starts the reaper as root, and the reaper starts the command. As a child subreaper (see
+prctl(2)), it adopts the program's orphans so that faults can find them. When the main process
+exits, the reaper kills the remaining processes and exits with the same status. The exit is recorded
+as unexpected unless it was requested with one of these signals:
 
-    SIGTERM   all processes get SIGTERM, and SIGKILL after STOP_SECONDS
-    SIGUSR1   all processes get SIGKILL
+    SIGTERM   Send SIGTERM to all processes, then SIGKILL after STOP_SECONDS.
+    SIGUSR1   Send SIGKILL to all processes.
 
-SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are passed to the main process.
+SIGHUP, SIGINT, SIGQUIT and SIGUSR2 are forwarded to the main process.
 """
 
 import ctypes
@@ -44,7 +44,7 @@ class Reaper:
         self._mark = Path(data, "run", f"{self._name}.reaper")
         self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
         self._main = 0
-        self._code: int | None = None  # of the main process; a signal's number is negative
+        self._code: int | None = None  # the main process's exit code, or -N for signal N
 
     def run(self, command: list[str]) -> NoReturn:
         signal.pthread_sigmask(signal.SIG_BLOCK, AWAITED)
@@ -57,17 +57,17 @@ class Reaper:
             self._report_exit()
         self._kill()
         self._mark.unlink(missing_ok=True)
-        _end_with(self._code or 0)
+        _exit_with(self._code or 0)
 
     def _enter_group(self) -> None:
-        """Enter the program's group, and kill what a reaper that was killed has left there.
+        """Join the program's cgroup, first killing any processes left by a previous reaper.
 
-        A group without control groups knows only the children of its members, so the adopted
-        orphans need the reaper as a member.
+        The signal-based fallback for cgroups only discovers children of existing members, so the
+        reaper must be a member for adopted orphans to be found.
         """
-        with suppress(GroupError, OSError):  # the command tries it too, and says why it fails
+        with suppress(GroupError, OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
-            # A reaper that ends in order removes this file.
+            # A reaper removes this file when it exits cleanly.
             if self._mark.exists() and groups.pids(self._group):
                 while left := groups.pids(self._group):  # they may fork
                     for member in map(processes.look, left):
@@ -87,8 +87,8 @@ class Reaper:
             self._main = main
             return
         try:
-            os.setpgid(0, 0)  # a signal to its own group must not reach the reaper
-            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # Python has set them
+            os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
+            for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
                 signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
             os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
@@ -98,7 +98,7 @@ class Reaper:
             os._exit(127)
 
     def _await_end(self) -> int | None:
-        """Wait for a request, and return it; None if the main process ends without one."""
+        """Wait for a stop or kill signal and return it, or None if the main process exits first."""
         while self._code is None:
             number = signal.sigwait(AWAITED)
             if number in REQUESTS:
@@ -106,7 +106,7 @@ class Reaper:
             if number in PASSED:
                 os.kill(self._main, number)
             self._reap()
-        # A fault sends its request before it kills.
+        # A fault signals the reaper before it kills the program.
         return KILL_PROGRAM if REQUESTS & signal.sigpending() else None
 
     def _stop(self) -> None:
@@ -126,7 +126,7 @@ class Reaper:
             received = signal.sigtimedwait(AWAITED, left)
             if received and received.si_signo == KILL_PROGRAM:
                 return
-            # An orphan may have been forked too late for SIGTERM, and nobody else will end it.
+            # An orphan may have been forked after we sent SIGTERM, and nothing else will stop it.
             members = [one for one in self._tree.members() if one.parent == os.getpid()]
 
     def _report_exit(self) -> None:
@@ -138,7 +138,7 @@ class Reaper:
         self._record(text)
 
     def _kill(self) -> None:
-        """Return when no process is left: the next start must not meet one."""
+        """Kill all remaining processes, so that none is still around when the program restarts."""
         while self._reap():
             try:
                 self._tree.kill()
@@ -146,7 +146,7 @@ class Reaper:
                 self._say(str(error))
 
     def _reap(self) -> bool:
-        """Collect the children that have ended. Return True if others are left."""
+        """Reap any children that have exited. Return True if some are still running."""
         with suppress(ChildProcessError):
             while (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 if ended[0] == self._main and self._code is None:
@@ -166,12 +166,12 @@ class Reaper:
 def _signal_name(number: int) -> str:
     try:
         return signal.Signals(number).name
-    except ValueError:  # real-time signals have none
+    except ValueError:  # real-time signals have no name
         return f"signal {number}"
 
 
-def _end_with(code: int) -> NoReturn:
-    """End with an exit status, or by the signal -code."""
+def _exit_with(code: int) -> NoReturn:
+    """Exit with status `code`. If it is negative, kill this process with that signal instead."""
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         with suppress(OSError):  # SIGKILL has no handler

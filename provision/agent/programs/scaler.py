@@ -25,7 +25,7 @@ RUNNING, STOPPED = {"STARTING", "RUNNING", "BACKOFF"}, {"STOPPED", "EXITED", "FA
 
 
 def parse_request(payload: str) -> int | None:
-    """Return the number of workers that the driver requests. Log anything else, and return None."""
+    """Parse the worker count from a driver's request. Log any other message and return None."""
     line, _, text = payload.partition("\n")
     sender = _headers(line)
     match = re.fullmatch(r"workers (\d{1,3})", text)
@@ -47,10 +47,10 @@ def changes(programs: list[dict[str, Any]], count: int) -> tuple[list[str], list
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    # Lengths are in characters, and line ends are among them.
+    # Payload lengths are in characters and include line endings, so do not translate newlines.
     events = open(0, encoding="utf-8", newline="\n")  # noqa: SIM115 - open until the end
     until: dict[int, float] = {}
-    # Until this time, requests from before a restart of this program may still be valid.
+    # Requests made before the scaler restarted may still be valid until this time.
     unknown_until = time.monotonic() + REQUEST_SECONDS
     log.info("scaler: ready")
     os.write(1, b"READY\n")

@@ -1,7 +1,8 @@
-"""A client for the XML-RPC interface of this host's supervisord. All functions raise OSError.
+"""A minimal XML-RPC client for this host's supervisord. Functions raise OSError on failure.
 
-`supervisorctl` and `xmlrpc.client` do the same, but take longer to import than most faults take.
-Programs are named as in `fab status`, with or without their group: worker-0 or workers:worker-0.
+We avoid `supervisorctl` and `xmlrpc.client` because importing them takes longer than injecting most
+faults. Programs are named as in `fab status`, with or without their group: worker-0 or
+workers:worker-0.
 """
 
 from typing import Any
@@ -10,7 +11,7 @@ from cgroups.processes import Process
 from provision.agent.programs import process_tree
 
 ANSWER_SECONDS = 30.0
-#: The fault codes with which supervisord says that there is nothing to start or stop.
+#: The XML-RPC fault codes that mean there is nothing to start or stop.
 ALREADY_STARTED, NOT_RUNNING = 60, 70
 
 
@@ -20,7 +21,7 @@ def programs(folder: str) -> list[dict[str, Any]]:
 
 
 def info(folder: str, name: str) -> dict[str, Any]:
-    """Return one program's entry in `programs`."""
+    """Return supervisord's information about one program."""
     for program in programs(folder):
         if program["name"] == short_name(name):
             return program
@@ -32,13 +33,13 @@ def short_name(name: str) -> str:
 
 
 def full_name(program: dict[str, Any]) -> str:
-    """Return a program's name as supervisorctl spells it: `workers:worker-0`, but `redis`."""
+    """Return a program's name as supervisorctl shows it, such as `workers:worker-0` or `redis`."""
     name, group = str(program["name"]), str(program["group"])
     return name if name == group else f"{group}:{name}"
 
 
 def main_process(folder: str, name: str) -> Process:
-    """Return a program's main process, which is not alive if the program is not running."""
+    """Return a program's main process. Its `is_alive` is False if the program is not running."""
     return process_tree.main_process(info(folder, name)["pid"])
 
 
@@ -53,7 +54,11 @@ def stop(folder: str, program: dict[str, Any]) -> bool:
 
 
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
-    """Return the structs in the response. A fault, which is a struct too, raises unless ignored."""
+    """Call an XML-RPC method and return the structs in the response.
+
+    An XML-RPC fault raises OSError, unless its code is `ignored`, in which case it is returned as a
+    struct.
+    """
     import socket  # noqa: PLC0415 - many requests never ask supervisord
     from xml.etree import ElementTree  # noqa: PLC0415
 

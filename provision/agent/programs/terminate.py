@@ -1,4 +1,4 @@
-"""End all processes of a host, before its supervisord is started again or the host is destroyed."""
+"""Terminate all of a host's processes before restarting supervisord or destroying the host."""
 
 import os
 import signal
@@ -14,15 +14,16 @@ from provision.agent.protocol import Request, RequestError
 
 SUPERVISORD_SECONDS, REDIS_SECONDS = 250, 240
 TERM_SECONDS = 3
-KILL_SECONDS = 30  # large processes end slowly on a busy machine
+KILL_SECONDS = 30  # large processes can be slow to exit on a busy machine
 POLL_SECONDS = 0.02
 
 
 class TerminateAll(Request[None]):
-    """End the host's processes, which may belong to any of these `users`.
+    """Terminate the host's processes, which may belong to any of the given `users`.
 
-    supervisord gets SIGTERM first and ends its programs. The rest get SIGTERM and then SIGKILL, but
-    Redis has minutes to save its data. With `now`, all get SIGKILL at once.
+    supervisord gets SIGTERM first so that it can stop its programs. Any remaining processes get
+    SIGTERM and then SIGKILL, although Redis is given several minutes to save its data. If `now` is
+    set, everything gets SIGKILL immediately.
     """
 
     users: Sequence[str]
@@ -53,9 +54,9 @@ class TerminateAll(Request[None]):
         while remaining := _processes(folder, uids):
             if time.monotonic() > deadline:
                 raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
-            # supervisord first: otherwise it restarts programs that are killed before it.
+            # Kill supervisord first, or it would restart the programs as we kill them.
             _send((one for one in remaining if "supervisord" in remaining[one]), signal.SIGKILL)
-            # A reaper kills its program and ends last: without it, a new fork would escape.
+            # Let each reaper kill its program and exit last, so that new forks cannot escape.
             reapers = {one for one in remaining if process_tree.is_reaper(one.pid)}
             _send(reapers, process_tree.KILL_PROGRAM, signal.SIGCONT)
             _send(remaining.keys() - reapers, signal.SIGKILL)
@@ -75,18 +76,19 @@ def _processes(folder: str, uids: set[int]) -> dict[Process, str]:
 
 
 def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
-    """Return True for a process of this host. A person's shell in the folder does not qualify.
+    """Return True if a process belongs to this host.
 
-    The host's processes have its supervisord in their environment. Or they work inside the folder,
-    and either name it on their command line or run as one of the users without a terminal.
+    A process qualifies if its environment points to the host's supervisord. It also qualifies if it
+    runs inside the host's directory and either mentions that directory on its command line or runs
+    as one of `uids` with no terminal. This rules out a user's interactive shell.
     """
     words, owner = processes.command_line(process.pid), os.stat(f"/proc/{process.pid}")
     names_folder = any(f"{folder}/" in word for word in words)
     if names_folder and words[1:5] == ["-I", "-m", "cgroups", "exec"]:
-        return True  # we cannot look into it while it changes its user
+        return True  # it cannot be inspected while it is switching users
     if owner.st_uid not in uids:
         return names_folder and _works_inside(process.pid, folder)
-    with users.acting_as(owner.st_uid, owner.st_gid):  # a container's root could not look into it
+    with users.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
         if _works_inside(process.pid, folder):
             return names_folder or not process.has_terminal
         variable = os.fsencode(f"SUPERVISOR_SERVER_URL=unix://{folder}/")
@@ -94,11 +96,11 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
 
 
 def _works_inside(pid: int, folder: str) -> bool:
-    """Return True if a process works in the folder, also by another path: a link, or a chroot's."""
+    """Return True if a process's working directory is in `folder`, even via a symlink or chroot."""
     directory = os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
     if f"{directory}/".startswith(f"{folder}/"):
         return True
-    # Programs start at most two levels below the folder.
+    # Programs start at most two levels below the host's directory.
     with suppress(OSError):
         return any(os.path.samefile(f"/proc/{pid}/cwd{'/..' * n}", folder) for n in range(3))
     return False

@@ -1,1 +1,1 @@
-"""What a host writes down about its faults: the active ones and their history. Runs on hosts."""
+"""On-disk records of a host's active and past faults. Runs on hosts."""

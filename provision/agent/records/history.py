@@ -1,8 +1,9 @@
-"""The history of faults on this host, for the timelines of runs.
+"""A log of the faults on this host, used to draw run timelines.
 
-Only root can read `<data>/run/faults.history`. A fault gets a line before it is injected, one when
-it has taken effect, and one when it ends. The file is not flushed to disk, and errors in writing it
-are ignored. `exits.history` beside it has a line for each exit that no fault caused (reaper.py).
+The log is `<data>/run/faults.history`, which only root can read. Each fault is logged before it is
+injected, once it has taken effect, and when it is healed. The file is not synced to disk, and write
+errors are ignored. Unexpected program exits are logged to `exits.history` in the same directory
+(see reaper.py).
 """
 
 import json
@@ -12,16 +13,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-#: Size in bytes from which the file replaces the earlier one, whose lines are lost.
+#: The size in bytes at which the log is rotated. Only one old file is kept.
 LARGEST = 1 << 18
 
 
 def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
-    """Append an entry to a history. `records` is the folder of the active faults.
+    """Append an entry to a history log. `records` is the directory of active fault records.
 
-    A fault is {"id", "fault", "target", "text", "began", "ended"}, in seconds since the epoch, with
-    None as the end while it is active. A "stage" marks one that is "pending" or was "refused".
-    An entry of "exits" is {"process", "at", "text"}.
+    A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
+    timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
+    as "pending" or "refused". An exit entry is {"process", "at", "text"}.
     """
     path, earlier = _files(records, name)
     with suppress(OSError):
@@ -35,7 +36,7 @@ def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
 
 
 def read(records: Path, name: str = "faults") -> str:
-    """Return the lines of both files, oldest first."""
+    """Return the contents of the rotated log followed by the current log."""
     text = ""
     for file in reversed(_files(records, name)):
         with suppress(FileNotFoundError):
@@ -44,14 +45,14 @@ def read(records: Path, name: str = "faults") -> str:
 
 
 def since(lines: str, start: float) -> list[dict[str, Any]]:
-    """Parse lines, and return the faults that were active at that time or later.
+    """Parse a log and return the faults that were active at or after `start`, oldest first.
 
-    They are as for `add`, in the order in which they began.
+    See `add` for the format of each fault.
     """
     faults: dict[str, dict[str, Any]] = {}
     for fault in parse(lines):
         earlier = faults.get(fault["id"], fault)
-        # The line after a pending one has the time from which the target was broken.
+        # The entry that follows a pending entry records when the fault actually took effect.
         faults[fault["id"]] = fault | {"began": (fault if "stage" in earlier else earlier)["began"]}
     active = [
         fault
@@ -68,5 +69,5 @@ def parse(lines: str) -> Iterator[dict[str, Any]]:
 
 
 def _files(records: Path, name: str) -> tuple[Path, Path]:
-    """Return the paths of the current file, and of the earlier one."""
+    """Return the paths of the current log and the rotated log."""
     return records.with_name(f"{name}.history"), records.with_name(f"{name}.history.1")

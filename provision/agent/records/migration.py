@@ -1,12 +1,13 @@
-"""Read the fault records of earlier versions, which describe healing as a shell command."""
+"""Read fault records from older versions, which stored a shell command to heal the fault."""
 
 from typing import Any
 
 
 def from_shell_commands(record: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields that turn such a record into a current one.
+    """Return the fields needed to upgrade an old record to the current format.
 
-    Faults that interact with others become their current equivalent. The rest keep their command.
+    Faults that interact with other faults are converted to their current equivalent. The rest keep
+    their shell command.
     """
     kind, before, program = record["fault"], record["before"], {"program": record["target"]}
     arguments: dict[str, Any] = {}
@@ -17,7 +18,7 @@ def from_shell_commands(record: dict[str, Any]) -> dict[str, Any]:
     elif kind in ("power-cut", "fill-disk"):
         action = "PowerCut" if kind == "power-cut" else "FillDisk"
     else:
-        # The script of a partition lists the ports that it cuts in its first line.
+        # The first line of a partition's script lists the affected ports.
         heading, _, ports = record["heal"].partition("\n")[0].partition(":")
         numbers = [*map(int, ports.split())] if heading == "# ports" else []
         action, arguments = "ShellFault", {"undo": record["heal"], "ports": numbers}

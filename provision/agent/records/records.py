@@ -1,6 +1,7 @@
-"""The records of a host's active faults, in <data>/run/faults, which only root can read.
+"""Store a host's active faults in <data>/run/faults, which only root can read.
 
-Each fault has ID.json, which is all that healing needs, and ID.timer, which names its timer.
+Each fault has two files. ID.json contains everything needed to heal the fault, and ID.timer
+identifies its timer process.
 """
 
 import json
@@ -18,15 +19,19 @@ from cgroups.processes import Process
 from provision.agent import files
 from provision.agent.records import history, migration
 
-LOCK_SECONDS = 5.0  # after this, go on without the lock: healing is idempotent, but must be in time
+# After this long, proceed without the lock. Healing is idempotent and must not be late.
+LOCK_SECONDS = 5.0
 POLL_SECONDS = 0.005
 
 
 class Record(NamedTuple):
-    """An active fault. `until` is in seconds since `boot`; `started` and `deadline` are for people.
+    """The stored record of an active fault.
 
-    `fault` is the name of its kind, and `effect` is the encoded `Fault` that knows how to heal it.
-    `before` is whatever that fault saved about the target before it was injected.
+    - `fault`: the kind of fault.
+    - `started` and `deadline`: wall-clock times, for display.
+    - `until`: the deadline that is enforced, in seconds since the boot identified by `boot`.
+    - `before`: the state that was saved before the fault was injected.
+    - `effect`: the encoded `Fault`, which is used for healing.
     """
 
     id: str
@@ -42,28 +47,28 @@ class Record(NamedTuple):
 
     @property
     def seconds_left(self) -> float:
-        """Seconds until the deadline; 0 after it, and after a reboot, which leaves the record."""
+        """The seconds until the deadline, or 0 if it has passed or the machine has rebooted."""
         return max(0.0, self.until - since_boot()) if self.boot == boot_id() else 0.0
 
 
 class CorruptRecordError(OSError):
-    """A file that is no record. The message names it and says what to do."""
+    """A fault record is damaged and cannot be parsed."""
 
 
 class Records:
-    """The folder of records. Methods raise OSError, and CorruptRecordError for a damaged file."""
+    """The directory of fault records. Methods raise OSError, including CorruptRecordError."""
 
     def __init__(self, data: str) -> None:
         self.folder = Path(data, "run", "faults")
 
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
-        # Timers that an earlier version started read all records, and require the key "heal".
+        # Timers started by an older version read all records and require the "heal" key.
         content = record._asdict() | {"heal": ""}
         files.replace(self.folder / f"{record.id}.json", json.dumps(content, indent=1))
 
     def write_timer(self, record: Record, timer: Process) -> None:
-        """Write it without waiting for the disk: after a power cut there is no timer."""
+        """Record the timer's process. No sync is needed, because a power cut kills the timer."""
         content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
         files.replace(self.folder / f"{record.id}.timer", json.dumps(content), durably=False)
 
@@ -90,18 +95,18 @@ class Records:
         history.add(self.folder, names | {"began": record.started, "ended": None} | fields)
 
     def close(self, record: Record, **fields: Any) -> None:
-        """Note that a fault has ended, kill its timer, and remove its record."""
+        """Log the end of a fault, kill its timer, and remove its record."""
         self.note(record, ended=time.time(), **fields)
         while (timer := self.timer(record.id)) and timer.pid != os.getpid():
             timer.send(signal.SIGKILL)
             time.sleep(POLL_SECONDS)
-        # Remove the record last: nothing reads a timer's file without it.
+        # Remove the record last, because a timer file without a record would never be found.
         (self.folder / f"{record.id}.timer").unlink(missing_ok=True)
         (self.folder / f"{record.id}.json").unlink(missing_ok=True)
 
     @contextmanager
     def lock(self) -> Iterator[None]:
-        """Allow one change at a time on this host. After LOCK_SECONDS go on without the lock."""
+        """Serialize changes to this host's faults. After LOCK_SECONDS, proceed without the lock."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         with files.opened(self.folder) as descriptor:
             deadline = time.monotonic() + LOCK_SECONDS
@@ -118,9 +123,10 @@ class Records:
             content = json.loads(path.read_text())
             if "effect" not in content:
                 content |= migration.from_shell_commands(content)
-            # A later version may write more fields; all versions write those that healing needs.
+            # Ignore extra fields from newer versions. Every version writes the fields needed to
+            # heal.
             return Record(*(content[name] for name in Record._fields))
-        except FileNotFoundError:  # ended meanwhile
+        except FileNotFoundError:  # the fault has just been healed
             return None
         except (ValueError, TypeError, KeyError, AttributeError) as error:
             reason = f"{error} is missing" if isinstance(error, KeyError) else error
@@ -135,5 +141,5 @@ def boot_id() -> str:
 
 
 def since_boot() -> float:
-    """Return the clock of deadlines. It counts suspensions, and ignores changes of the date."""
+    """Return the seconds since boot, which include suspended time and ignore clock changes."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
