@@ -11,7 +11,7 @@ def main() -> None:
     try:
         from faultline.program import run  # noqa: PLC0415 - what hosts need is less
     except ModuleNotFoundError as error:
-        sys.stderr.write(f"{error.name} is missing: run {install_command('control')}\n")
+        sys.stderr.write(f"{error.name} is not installed. Run:\n{install_command('control')}\n")
         sys.exit(2)
     run()
 

@@ -79,7 +79,8 @@ class Cluster(CoreCluster, StudyCommands):
         inventory = self._inventory
         if not abilities(inventory).is_local:
             raise Error(
-                "hosts over SSH are other machines: record threads here by faultline.History"
+                "clients() only works with local hosts. For SSH hosts, run your clients in threads"
+                " and record their operations with faultline.History."
             )
         try:
             chosen = named_hosts(inventory, "hosts", hosts)
@@ -106,13 +107,13 @@ class Cluster(CoreCluster, StudyCommands):
         hosts, asyncio = self._inventory, sys.modules.get("asyncio")
         if asyncio and asyncio._get_running_loop():
             raise Error(
-                "in a coroutine, others would come along: begin the loop in the block:"
-                f" with cluster.inside({host!r}): asyncio.run(...)"
+                "inside() would affect every task on this event loop. Start the loop inside the"
+                f" block instead: `with cluster.inside({host!r}): asyncio.run(...)`."
             )
         if not abilities(hosts).is_local:
-            raise Error(f"{host} is another machine: run the program there, by ssh")
+            raise Error(f"{host} is a remote machine. Use ssh to run your program there.")
         if host not in self.addresses:
-            raise Error(f"no host {host!r}: there are {', '.join(self.addresses)}")
+            raise Error(f"Unknown host {host!r}. Choose from {', '.join(self.addresses)}.")
         if not abilities(hosts).has_namespace:  # all hosts are in this program's network
             yield
             return
@@ -124,9 +125,11 @@ class Cluster(CoreCluster, StudyCommands):
             except OSError as error:
                 program = "fab" if IN_CHECKOUT else "faultline"
                 raise Error(
-                    f"{host} is out of sight without root: {program} exec pytest"
+                    f"Cannot enter {host}'s namespace without root."
+                    f" Run your tests with `{program} exec pytest`."
                     if os.geteuid()
-                    else f"{host}: {error.strerror}: {program} provision"
+                    else f"Cannot enter {host}'s namespace: {error.strerror}."
+                    f" Run `{program} provision`."
                 ) from None
             yield
 

@@ -36,13 +36,13 @@ from provision.reporting.exit_codes import UsageError, exit_code
 from provision.reporting.output import exit_on_broken_pipe, with_program_name
 
 FIRST_COMMANDS = """\
-Break a cluster on purpose, and see its counts stay exact:
-  fab provision             make three hosts
-  fab start-job             count a sample text, or --input '/path/*.txt'
-  fab slow-worker --cpu 50  make a straggler
-  fab partition             cut a host off: the replicas drift apart
-  fab heal                  connect it again
-  fab read-repair           make the replicas equal
+Break a cluster on purpose and check that its counts stay exact:
+  fab provision             create three hosts
+  fab start-job             count sample text (or use --input '/path/*.txt')
+  fab slow-worker --cpu 50  turn a worker into a straggler
+  fab partition             isolate a host so that the replicas diverge
+  fab heal                  reconnect the host
+  fab read-repair           reconcile the replicas
 """
 
 
@@ -62,7 +62,8 @@ class Program(main.Fab):  # type: ignore[misc]
                 self._parse_commands()
         if "--json" in self.argv and len(self.tasks) > 1:
             names = " and ".join(str(task.name) for task in self.tasks)
-            raise Exit(code=_refuse(f"--json is for one command, not {names}", as_json=True))
+            message = f"--json only works with one command at a time, got {names}."
+            raise Exit(code=_refuse(message, as_json=True))
 
     def _add_own_tasks(self) -> None:
         """Add the user's tasks: Fabric overlooks them in a fabfile that has a `namespace`."""
@@ -71,7 +72,7 @@ class Program(main.Fab):  # type: ignore[misc]
             if isinstance(own, Task):
                 name = self.collection.transform(own.name)
                 if name in COMMANDS and own is not self.collection[name]:
-                    raise ParseError(f"{name} is a command of faultline: rename your task")
+                    raise ParseError(f"{name} is already a faultline command. Rename your task.")
                 self.collection.add_task(own)
 
     def _parse_commands(self) -> None:
@@ -102,7 +103,7 @@ class Program(main.Fab):  # type: ignore[misc]
         calls = [(str(task.name), unmarked(task.as_kwargs)) for task in self.tasks]
         groups = [(ours, [*of]) for ours, of in groupby(calls, lambda call: call[0] in COMMANDS)]
         if self.core.remainder and any(ours for ours, _ in groups):
-            raise Exit(code=_refuse("--: no command takes words after it", as_json=False))
+            raise Exit(code=_refuse("Unexpected arguments after '--'.", as_json=False))
         for ours, group in groups or [(False, [])]:
             if ours:
                 Executor(self.collection, self.config, self.core).execute(*group)
@@ -122,9 +123,9 @@ class Program(main.Fab):  # type: ignore[misc]
         limits = "limit" in options and kind_of(options["limit"]).name == "HOSTS"
         name = "limit" if limits else "host"
         if name not in options:
-            raise ParseError(f"-H: {task.name} cannot be limited to some hosts", task)
+            raise ParseError(f"{task.name} does not support selecting hosts with -H.", task)
         if task.args[name].value is not None:
-            raise ParseError(f"-H and --{name} exclude each other: choose one", task)
+            raise ParseError(f"-H and --{name} cannot be used together.", task)
         task.args[name].value = hosts
 
     def parse_cleanup(self) -> None:
@@ -140,7 +141,7 @@ class Program(main.Fab):  # type: ignore[misc]
         for group in GROUPS:
             names = " ".join(command.name for command in commands_of(group))
             print(_filled(f"{group.__doc__}: {names}", "  "))
-        print(f"\n{self.binary} -l describes all commands, {self.binary} help NAME one.")
+        print(f"\nRun `{self.binary} -l` for summaries, or `{self.binary} help NAME` for details.")
 
     def print_task_help(self, name: str) -> None:
         """Print a command's text, and its options with the kinds of their values."""

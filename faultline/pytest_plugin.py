@@ -25,13 +25,13 @@ SHOWN_EXITS = 5
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini(
-        INVENTORY, f"inventory of {FIXTURE}, relative to this file (default: that of `fab`)"
+        INVENTORY, f"Inventory for {FIXTURE}, relative to this file (default: same as `fab`)."
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", f"{INVENTORY}(path): inventory of {FIXTURE}, relative to the test's file"
+        "markers", f"{INVENTORY}(path): set the inventory for {FIXTURE}, relative to the test file."
     )
 
 
@@ -72,10 +72,11 @@ def faultline_cluster(
     with session.test() as cluster:
         yield cast("Cluster", cluster)
     if exits := session.exits():
-        text = "\n".join(["a program ended by itself:", *exits[:SHOWN_EXITS]])
-        more = f"\nand {len(exits) - SHOWN_EXITS:,} more" * (len(exits) > SHOWN_EXITS)
+        text = "\n".join(["A program exited unexpectedly:", *exits[:SHOWN_EXITS]])
+        if len(exits) > SHOWN_EXITS:
+            text += f"\nand {len(exits) - SHOWN_EXITS:,} more"
         line = (request.node.location[1] or 0) + 1
-        warnings.warn_explicit(text + more, UserWarning, str(request.path), line)
+        warnings.warn_explicit(text, UserWarning, str(request.path), line)
 
 
 def _inventory(request: pytest.FixtureRequest) -> Path | None:
@@ -83,14 +84,15 @@ def _inventory(request: pytest.FixtureRequest) -> Path | None:
     config = request.config
     if marker := request.node.get_closest_marker(INVENTORY):
         if len(marker.args) != 1 or not isinstance(marker.args[0], str | os.PathLike):
-            pytest.fail(f'name one file: @pytest.mark.{INVENTORY}("store.toml")', pytrace=False)
+            example = f'@pytest.mark.{INVENTORY}("store.toml")'
+            pytest.fail(f"The marker takes exactly one path, as in {example}.", pytrace=False)
         name, folder = marker.args[0], request.path.parent
     else:
         name = config.getini(INVENTORY)
         folder = config.inipath.parent if config.inipath else config.rootpath
     path = Path(os.path.normpath(folder / os.path.expanduser(name))) if name else None
     if path and not path.exists():
-        pytest.fail(f"{INVENTORY} {name}: no such file: {path}", pytrace=False)
+        pytest.fail(f"{INVENTORY} is set to {name}, but {path} does not exist.", pytrace=False)
     return path
 
 

@@ -21,7 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 from faultline.chaos.scenario import NONE
 from faultline.history.doubts import last_fault
@@ -29,8 +29,10 @@ from faultline.history.evidence import Circumstances, Fault, gather
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.history.verdict import INVALID, Verdict
 
-#: The value of a job's revisions if they may take text away: its earlier counts may be greater.
+#: Marks a revision that may remove text, so that earlier counts may exceed the final counts.
 SHRINKS = "shrinks"
+#: Prefixes of the errors that a host returns for an unknown job. Older histories use the last one.
+NO_SUCH_JOB = ("No job", "This host has no jobs", "no job")
 
 
 @dataclass
@@ -78,9 +80,9 @@ def lost_splits(history: Sequence[Operation]) -> Check:
     check = Check(seen=sum(read.of in compared for read in reads))
     tried = dict.fromkeys(operation.process for operation in history if operation.kind == "read")
     read_once = {read.process for read in reads}
-    check.unseen += [f"{name} did not answer once" for name in tried if name not in read_once]
+    check.unseen += [f"{name} never responded" for name in tried if name not in read_once]
     check.unseen += [
-        f"{operation.of}: {operation.process} did not answer in the end: {operation.value}"
+        f"the final read of {operation.of} failed on {operation.process}: {operation.value}"
         for operation in history
         if operation.kind == "final" and operation.result != OK
     ]
@@ -94,7 +96,7 @@ def lost_splits(history: Sequence[Operation]) -> Check:
                 read = seen[origin, seq]
                 check.wrong.append(
                     f"{job}: split {origin}/{seq} was counted at {read.ended:.1f} s on"
-                    f" {read.process}, and is not in the end on {final.process}"
+                    f" {read.process}, but is missing from the final result on {final.process}"
                 )
     return check
 
@@ -119,8 +121,8 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
             if vanished := _dots(earlier.value) - _dots(read.value):
                 origin, seq = min(vanished)
                 check.wrong.append(
-                    f"{job}: {replica} had split {origin}/{seq} at {earlier.ended:.1f} s and"
-                    f" not at {read.ended:.1f} s, though its Redis was left alone"
+                    f"{job}: {replica} had split {origin}/{seq} at {earlier.ended:.1f} s but"
+                    f" not at {read.ended:.1f} s, although no fault affected its Redis"
                 )
     return check
 
@@ -141,8 +143,8 @@ def impossible_counts(history: Sequence[Operation]) -> Check:
         for word, count in read.value["words"].items():
             if not 0 < count <= finals[read.of].get(word, 0):
                 check.wrong.append(
-                    f"{read.of}: {read.process} had {word!r} {count} times at {read.ended:.1f} s,"
-                    f" and in the end it is there {finals[read.of].get(word, 0)} times"
+                    f"{read.of}: {read.process} reported a count of {count} for {word!r} at"
+                    f" {read.ended:.1f} s, but the final count is {finals[read.of].get(word, 0)}"
                 )
     return check
 
@@ -154,11 +156,11 @@ def wrong_results(history: Sequence[Operation]) -> Check:
         answer = answers.get(job, {"verdict": UNKNOWN})
         reason = answer.get("reason") or answer.get("error", {}).get("message")
         if answer["verdict"] == UNKNOWN:
-            check.unseen.append(f"{job}: {reason or 'was not verified'}")
+            check.unseen.append(f"{job}: {reason or 'not verified'}")
             continue
         check.seen += 1
         if answer["verdict"] == INVALID:
-            check.wrong.append(f"{job}: other counts than a serial recount")
+            check.wrong.append(f"{job}: the counts do not match a serial recount")
     return check
 
 
@@ -181,29 +183,48 @@ def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
     )
 
 
-#: Each checker with the unit of what it compares. The names are keys of the JSON that `fab chaos`
-#: and `fab check` print.
-COUNTS: dict[str, tuple[Checker, str]] = {
-    "every split that was seen counted is in the end": (lost_splits, "read"),
-    "no replica loses a split while its Redis lives": (vanished_splits, "read"),
-    "no count is ever above the last one": (impossible_counts, "read"),
-    "results are those of a serial recount": (wrong_results, "job"),
-    "every job comes to its end": (unfinished, "job"),
+class NamedChecker(NamedTuple):
+    """A checker, the unit of its comparisons, and the label shown to users."""
+
+    checker: Checker
+    unit: str
+    label: str
+
+
+#: These keys appear in the JSON output of `fab chaos` and `fab check`, so they must not change.
+COUNTS = {
+    "every split that was seen counted is in the end": NamedChecker(
+        lost_splits, "read", "no counted split was lost"
+    ),
+    "no replica loses a split while its Redis lives": NamedChecker(
+        vanished_splits, "read", "no replica lost a split while its Redis was up"
+    ),
+    "no count is ever above the last one": NamedChecker(
+        impossible_counts, "read", "no count ever exceeded its final value"
+    ),
+    "results are those of a serial recount": NamedChecker(
+        wrong_results, "job", "the results match a serial recount"
+    ),
+    "every job comes to its end": NamedChecker(unfinished, "job", "every job finished"),
 }
 READY = "every program is ready again"
-OWN_PROGRAMS: dict[str, tuple[Checker, str]] = {
-    READY: (partial(found_on_hosts, kind="ready"), "host"),
+OWN_PROGRAMS = {
+    READY: NamedChecker(partial(found_on_hosts, kind="ready"), "host", READY),
 }
-EXITS: dict[str, tuple[Checker, str]] = {
-    "no program ends unless a fault ends it": (partial(found_on_hosts, kind="exits"), "host"),
+EXITS = {
+    "no program ends unless a fault ends it": NamedChecker(
+        partial(found_on_hosts, kind="exits"), "host", "no program exited unexpectedly"
+    ),
 }
-LEFTOVERS: dict[str, tuple[Checker, str]] = {
-    "every fault ends, and leaves nothing": (partial(found_on_hosts, kind="settled"), "host"),
+LEFTOVERS = {
+    "every fault ends, and leaves nothing": NamedChecker(
+        partial(found_on_hosts, kind="settled"), "host", "every fault healed cleanly"
+    ),
 }
 CHECKERS = COUNTS | OWN_PROGRAMS | EXITS | LEFTOVERS
 
 
-def _of_run(history: Sequence[Operation]) -> dict[str, tuple[Checker, str]]:
+def _of_run(history: Sequence[Operation]) -> dict[str, NamedChecker]:
     """Return the checkers for what a run had: work that counts, and programs of the user's own."""
     kinds = {operation.kind for operation in history}
     counts = {} if NONE in kinds else COUNTS
@@ -217,7 +238,7 @@ def client_reads(history: Sequence[Operation]) -> list[Operation]:
         operation
         for operation in history
         if operation.kind == "read"
-        and (operation.result == OK or not str(operation.value).startswith("no job"))
+        and (operation.result == OK or not str(operation.value).startswith(NO_SUCH_JOB))
     ]
 
 
@@ -235,7 +256,7 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     A run is valid only if every checker compared something and missed nothing. It proves nothing if
     faults were planned and none took effect, or if no read was answered after the last one began.
     """
-    checks = {name: checker(history) for name, (checker, _) in _of_run(history).items()}
+    checks = {name: entry.checker(history) for name, entry in _of_run(history).items()}
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
@@ -250,7 +271,7 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
         [*filter(None, [doubt]), *(text for check in checks.values() for text in check.unseen)],
-        "every check is right",
+        "all checks passed",
     )
     return {
         **replace(verdict, evidence=replace(evidence, notes=[note] if note else [])).as_json(),

@@ -57,7 +57,7 @@ def chaos(
     kinds = scenario.faults_of(inventory)
     for kind, why in (refusals := scenario.refusals(inventory)).items():
         if kind in faults:
-            raise UsageError(f"--faults {kind}: {why}")
+            raise UsageError(f"Cannot use --faults {kind}. {why}")
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     draw = partial(
         scenario.draw,
@@ -69,17 +69,17 @@ def chaos(
         intensity=intensity,
     )
     if schedule and replay:
-        raise UsageError("--schedule and --replay exclude each other: choose one")
+        raise UsageError("--schedule and --replay cannot be used together.")
     run_folders = RunFolders(inventory.runs.folder)
     written = _written(run_folders, schedule, replay, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
     if counts and not inputs and not abilities(inventory).is_local:
-        raise UsageError("--input is missing: name files that all hosts have")
+        raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(str(inventory.path), written, schedule or str(replay))
     for kind, why in () if written or faults else refusals.items():
         if KINDS[kind].program != HOST:  # the inventory has to ask for disks
-            listener.warn(f"no {kind}s are drawn: {why}")
+            listener.warn(f"Skipping {kind} faults. {why}")
     judgements = []
     with trials(inventory, listener, inputs) as runner:
         for number in range(times):
@@ -113,7 +113,7 @@ def _latest(run_folders: RunFolders) -> Run:
     for run in run_folders.all():
         if run.facts["kind"] in ("chaos", "history"):
             return run
-    raise RunError("no run of fab chaos or fab record-history yet")
+    raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
 
 
 def _written(
@@ -128,7 +128,8 @@ def _written(
         return scenario.load(read_text(path), str(schedule), workloads)
     except OSError as error:
         raise UsageError(
-            f"--schedule {schedule}: {error.strerror}; built in are: " + ", ".join(sorted(built_in))
+            f"Cannot read --schedule {schedule}: {error.strerror}."
+            f" Specify a file or a built-in scenario ({', '.join(sorted(built_in))})."
         ) from None
 
 
@@ -138,4 +139,4 @@ def _file(run_folders: RunFolders, name: str, file: str) -> str:
         with run_folders.as_owner():
             return (run.path / file).read_text("utf-8")
     except RunError:
-        raise RunError(f"{run.name} is no run of fab chaos: it has no {file}") from None
+        raise RunError(f"{run.name} is not a chaos run (it has no {file}).") from None

@@ -74,22 +74,22 @@ def lines(judged: Judgement) -> list[str]:
     has_work = checkers.COUNTS.keys() <= judged["findings"].keys()
     work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
     texts = [f"{judged['run']}{seed}: {judged['verdict']}: {work}faults: {faults or 'none'}"]
-    texts += [f"  failed {text}" for text in judged["failed"]]
+    texts += [f"  could not run {text}" for text in judged["failed"]]
     if figures := judged["figures"]:
         texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
     if judged["verdict"] == UNKNOWN:
         texts.append(f"  unknown  {judged['reason']}")
     for checker, findings in judged["findings"].items():
         unseen = judged["unseen"][checker]
-        result = "wrong" if findings else "unknown" if unseen else "right"
-        seen = plural(judged["seen"][checker], checkers.CHECKERS[checker][1])
-        texts.append(f"  {result:7}  {checker} ({seen})")
-        for reasons in (findings, [f"not seen: {reason}" for reason in unseen]):
+        result = "failed" if findings else "unknown" if unseen else "passed"
+        _, unit, label = checkers.CHECKERS[checker]
+        texts.append(f"  {result:7}  {label} ({plural(judged['seen'][checker], unit)})")
+        for reasons in (findings, [f"not checked: {reason}" for reason in unseen]):
             texts += [f"           {text}" for text in reasons[:SHOWN]]
             if len(reasons) > SHOWN:
                 texts.append(f"           and {len(reasons) - SHOWN} more")
     if has_work:
         texts += Evidence.of_json(judged["evidence"]).lines(0)
     if "smallest" in judged:
-        texts.append(f"smallest scenario that fails: fab chaos --schedule {judged['smallest']}")
+        texts.append(f"smallest failing scenario: fab chaos --schedule {judged['smallest']}")
     return texts

@@ -12,10 +12,11 @@ from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.reporting.exit_codes import FAILED
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 
 A = TypeVar("A")
-CHANGED_BEFORE = "was not as it was provisioned before the run, so what faults leave is not seen"
+CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
 
 
 def even_if_failed(command: Callable[[], A]) -> A:
@@ -33,7 +34,7 @@ def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
     hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
     changed = {name for name, state in hosts.items() if state["changed"]}
     for name in sorted(changed):
-        listener.warn(f"{name} {CHANGED_BEFORE}: run `fab provision` first")
+        listener.warn(f"{name} {CHANGED_BEFORE}. Run `fab provision` first.")
     return changed
 
 
@@ -51,13 +52,15 @@ def look(cluster: CoreCluster, history: History, changed_before: Container[str])
             problem = state.get("error") or (
                 name in status["hosts"] and status["hosts"][name]["error"]
             )
-            if problem := problem or (name in changed_before and CHANGED_BEFORE):
+            if not problem and name in changed_before:
+                problem = CHANGED_BEFORE
+            if problem:
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             faults = [fault["text"] for fault in status["faults"] if fault["host"] == name]
-            outcome.value = [f"{name}: {text} is still in force" for text in faults]
+            outcome.value = [f"{name}: a fault is still active ({text})" for text in faults]
             if state["changed"]:
-                outcome.value.append(f"{name}: is not as it was provisioned")
+                outcome.value.append(f"{name}: no longer in its provisioned state")
 
 
 def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
@@ -73,7 +76,7 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             reasons = answer["not_ready"].get(name, {}).items()
-            outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
+            outcome.value = [f"{name}: {program} is not ready ({why})" for program, why in reasons]
 
 
 def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
@@ -89,8 +92,8 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             outcome.value = [
-                f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s:"
-                f" fab logs --host {name} --process {one['process']}"
+                f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s"
+                f" (see `fab logs --host {name} --process {one['process']}`)"
                 for one in answer["exits"]
                 if one["host"] == name
             ]
@@ -101,13 +104,13 @@ def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
     try:
         names = [job["name"] for job in even_if_failed(cluster.jobs)["jobs"]]
     except Error as error:
-        listener.warn(f"the jobs {run}-* stay: {error}")
+        listener.warn(f"Could not delete the jobs named {run}-*. {error}")
         return
     for name in (name for name in names if name.startswith(f"{run}-")):
         try:
             remove_job(cluster, name)
         except Error as error:
-            listener.warn(f"job {name} stays: {error}")
+            listener.warn(f"Could not delete job {name}. {error}")
 
 
 def remove_job(cluster: CoreCluster, name: str) -> None:
@@ -121,4 +124,4 @@ def remove_job(cluster: CoreCluster, name: str) -> None:
 def reason(answer: Mapping[str, Any]) -> str:
     """Return the reason why a command failed, or "" if its answer has none."""
     errors = [f"{error['target']}: {error['error']}" for error in answer.get("errors", ())]
-    return "; ".join(errors) or str(answer.get("error", {}).get("message", ""))
+    return " ".join(map(sentence, errors)) or str(answer.get("error", {}).get("message", ""))

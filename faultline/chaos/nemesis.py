@@ -50,7 +50,7 @@ class Nemesis:
             name = kind.name if kind else "heal"
             operation = record.enter_context(self.history.operation("nemesis", name, step.run))
             if is_over:
-                operation.value = {"forgets": [], "error": "the run ended before"}
+                operation.value = {"forgets": [], "error": "the run ended before this step"}
                 operation.result = FAIL
                 return
             self.show(f"{self.history.now():.0f} s: {step.run}")
@@ -75,9 +75,9 @@ class Nemesis:
             for host, strike in own:  # it is not that of an earlier fault too
                 now[host].remove(strike)
             if not own and known == {host for host, _ in targets}:
-                operation.result, operation.value["error"] = FAIL, "it was armed, and never fired"
+                operation.result, operation.value["error"] = FAIL, "it was armed but never fired"
             elif not own:
-                operation.result, operation.value["error"] = UNKNOWN, "its host did not answer"
+                operation.result, operation.value["error"] = UNKNOWN, "the host did not respond"
             record.close()
 
     def _strikes(self, kind: Kind) -> dict[str, set[Strike]]:

@@ -34,4 +34,4 @@ def rehearse(inventory_path: TextOption, scenario: Scenario, name: str) -> None:
                 end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), kind)
         except (Error, UsageError) as error:
             why = (isinstance(error, Error) and reason(error.answer)) or error
-            raise UsageError(f"{name}: step {number}: run = {step.run!r}: {why}") from None
+            raise UsageError(f"{name}, step {number}: Cannot run {step.run!r}. {why}") from None

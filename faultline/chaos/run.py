@@ -23,6 +23,7 @@ from faultline.tasks.command import Error
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 
 #: Time between two reads of a replica, and time limit for its answer, seconds.
@@ -52,13 +53,13 @@ class ChaosRun:
         problems = [f"{name}: {h['error']}" for name, h in status["hosts"].items() if h["error"]]
         problems += [f"{n}: {r['error']}" for n, r in status["replicas"].items() if r["error"]]
         problems += [
-            f"{name}: {program} is not ready before the run ({why}):"
-            f" fab logs --host {name} --process {program}"
+            f"{name}: Cannot start the run because {program} is not ready ({why})."
+            f" Run `fab logs --host {name} --process {program}` to see its log."
             for name, host in status["hosts"].items()
             for program, why in host["not_ready"].items()
         ]
         if problems:
-            raise CommandError("; ".join(dict.fromkeys(problems)))
+            raise CommandError(" ".join(map(sentence, dict.fromkeys(problems))))
         changed_before = leftovers.changed_hosts(self._cluster, self._listener)
         work = Work(self._inventory, self._history, self._name, scenario, files)
         self._history.begin()  # `status` and the text may take longer than a short scenario

@@ -122,11 +122,12 @@ def draw(
     by_name = faults_of(inventory)
     # A fault that is only armed needs work that reaches it.
     reached = [name for name in faults if workload != NONE or not by_name[name][0].strikes]
+    if not faults:
+        raise UsageError("This cluster does not support any of the --faults types.")
     if not reached:
-        why = (
-            f"workload {workload} reaches none of them" if faults else "this cluster can have none"
+        raise UsageError(
+            f"--faults {','.join(faults)} would never fire with --workload {workload}."
         )
-        raise UsageError(f"--faults {','.join(faults)}".rstrip() + f": {why}")
     while (start := start + rng.uniform(0.5, 1.5) * interval) < seconds:
         for _ in range(intensity):
             kinds = by_name[rng.choice(reached)]
@@ -143,30 +144,38 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
     """
     document = parse_toml(text, name)
     if not document:
-        raise UsageError(f"{name}: it is empty")
+        raise UsageError(f"{name} is empty.")
     workload = document.pop("workload", workloads[0])
     if workload not in workloads:
-        raise UsageError(f"{name}: workload {workload!r}: allowed are {', '.join(workloads)}")
+        raise UsageError(
+            f"{name}: Cannot use workload {workload!r}. Choose from {', '.join(workloads)}."
+        )
     rows = document.pop("steps", [])
     if not isinstance(rows, list):
-        raise UsageError(f"{name}: steps is one table: write [[steps]] before each step")
-    steps = [_step(row, f"{name}: step {number}") for number, row in enumerate(rows, 1)]
+        raise UsageError(f"{name}: steps must be an array of tables. Start each with [[steps]].")
+    steps = [_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
     seconds = document.pop("seconds", None)
     if document:
-        raise UsageError(f"{name}: {next(iter(document))}: allowed are workload, seconds, steps")
+        key = next(iter(document))
+        raise UsageError(f"{name}: Unknown key {key!r}. Use workload, seconds or steps.")
     last = max((step.at for step in steps), default=0.0)
     if seconds is not None and not (isinstance(seconds, int | float) and seconds >= last):
-        raise UsageError(f"{name}: seconds: a number is expected, not less than the last step's")
+        raise UsageError(
+            f"{name}: seconds must be a number of at least {last:g} (the time of the last step),"
+            f" got {seconds!r}."
+        )
     return Scenario(workload, seconds or last + LONGEST, tuple(steps))
 
 
 def _step(row: Any, name: str) -> Step:
     if not isinstance(row, dict) or row.keys() != {"at", "run"} or not isinstance(row["run"], str):
-        raise UsageError(f'{name}: at = SECONDS and run = "COMMAND" are expected')
+        raise UsageError(f'{name}: Expected exactly two keys, at = SECONDS and run = "COMMAND".')
     if type(row["at"]) not in (int, float) or not 0 <= row["at"] < math.inf:
-        raise UsageError(f"{name}: at = {row['at']!r}: seconds after the start are expected")
+        raise UsageError(
+            f"{name}: 'at' must be a non-negative number of seconds, got {row['at']!r}."
+        )
     if reason := _refusal(row["run"]):
-        raise UsageError(f"{name}: run = {row['run']!r}: {reason}")
+        raise UsageError(f"{name}: Cannot run {row['run']!r}. {reason}")
     return Step(float(row["at"]), row["run"])
 
 
@@ -175,9 +184,9 @@ def _refusal(run: str) -> str:
     try:
         command, *options = shlex.split(run) or [""]
     except ValueError:  # shlex names no quote
-        return "a quote is open: close it, or write \\ before an apostrophe"
+        return "A closing quote is missing. For a literal apostrophe, put \\ before it."
     if command not in COMMANDS:
         return nearest(command, COMMANDS)
     if command in KINDS and KINDS[command].asks and "--yes" not in options:
-        return "nobody can be asked during a run: add --yes"
+        return "Commands cannot ask for confirmation during a run. Add --yes."
     return ""

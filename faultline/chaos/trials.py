@@ -84,7 +84,7 @@ class Runner:
             return Scenario(failing.workload, min(failing.seconds, last + LONGEST), tuple(steps))
 
         def fails(steps: Sequence[Step]) -> bool:
-            show(f"shrinking: does it fail with {plural(len(steps), 'fault')} too?")
+            show(f"shrinking: retrying with {plural(len(steps), 'fault')}")
             return self.play(part(steps), show)["verdict"] == INVALID
 
         return part(shrink(failing.steps, fails))

@@ -211,11 +211,12 @@ class Work:
         Return a slow job's figures, with the splits counted ``before`` its scenario, and those that
         the hosts' own records show to be left ``after`` its partitions began.
         """
-        end = self._follow(job, END_SECONDS, *["--update"] * (job in self._outdated))
+        options = ["--update"] if job in self._outdated else []
+        end = self._follow(job, END_SECONDS, *options)
         if not end["complete"]:  # many faults can make a split fail too often
             self._cluster.retry_dead(job=job)
             if not (end := self._follow(job, END_SECONDS))["complete"]:
-                raise Error("it is incomplete, also after retry-dead")
+                raise Error("The job is still incomplete after `fab retry-dead`.")
         if self._workload != "slow-job":
             return None
         with JobHosts(self._inventory) as cluster:

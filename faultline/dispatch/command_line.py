@@ -24,10 +24,10 @@ from provision.reporting.printer import AnyResult, Printer
 from provision.reporting.result import Listener
 
 INVENTORY = (
-    "inventory file (default: $FAULTLINE_INVENTORY, else ./inventory.toml, else the one installed"
-    " with faultline)"
+    "Inventory file. Defaults to $FAULTLINE_INVENTORY, then ./inventory.toml, then the inventory"
+    " bundled with faultline."
 )
-JSON = "print one JSON object on standard output, messages on standard error"
+JSON = "Print the result as JSON. Messages go to stderr."
 #: The kind that invoke expects of each option's parameter.
 ANY = Parameter.POSITIONAL_OR_KEYWORD
 #: Mark before an option's value that begins with a hyphen. No command line can contain it.
@@ -116,7 +116,7 @@ def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
     elif program and " " in program[0] and not shutil.which(program[0]):
         return typed
     line = program[0] if len(program) == 1 and not shutil.which(program[0]) else shlex.join(program)
-    return [*options, *[f"--command={VALUE}{line}"] * bool(program)]
+    return [*options, f"--command={VALUE}{line}"] if program else options
 
 
 def _given(typed: Options) -> Options:

@@ -53,15 +53,15 @@ def reply(name: str, inventory: str | None, options: Options, timeout: float | N
                 connection.shutdown(socket.SHUT_WR)
             _await_end(connection)
             if isinstance(error, TimeoutError):
-                raise CommandError(f"no end after {timeout:g} s") from None
+                raise CommandError(f"The command timed out after {timeout:g} s.") from None
             raise
         replies.seek(0)
         errors.seek(0)
         try:
             return Reply(**json.load(replies))
         except ValueError:
-            said = errors.read().decode("utf-8", "replace").strip()[-2000:]
-            raise CommandError(said or "its process was killed") from None
+            stderr = errors.read().decode("utf-8", "replace").strip()[-2000:]
+            raise CommandError(stderr or "The command's process was killed.") from None
 
 
 def _await_end(connection: socket.socket) -> None:
@@ -115,7 +115,7 @@ class _Server:
             with self._lock:
                 if self._control is control:
                     self._control = None
-        raise CommandError(f"{sys.executable} cannot start the process for it")
+        raise CommandError(f"Could not start {sys.executable} to run the command.")
 
     def after_fork(self) -> None:
         """Forget the server, which ends with the program and not with a fork."""

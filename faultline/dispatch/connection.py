@@ -60,7 +60,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
         try:
             self.connector.run(f"test -x {self.folder}/env/bin/python")
         except CommandFailed:
-            raise Error(f"{self.host} is not provisioned (run: fab provision)") from None
+            raise Error(f"{self.host} is not provisioned. Run `fab provision`.") from None
         except ConnectionFailed as error:
             raise Error(str(error)) from None
         self.is_connected = True
@@ -83,7 +83,9 @@ class Connection(fabric.Connection):  # type: ignore[misc]
         return Files(self.connector, self.folder)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise Error(f"{self.host}: no shell() and no forwarded ports: use fab shell, or ssh")
+        raise Error(
+            f"{self.host}: shell() and port forwarding are not supported. Use `fab shell` or ssh."
+        )
 
     shell = forward_local = forward_remote = create_session = _refuse
 
@@ -96,7 +98,10 @@ class Runner(fabric.Remote):  # type: ignore[misc]
 
     def start(self, command: str, shell: str, env: dict[str, str]) -> None:  # noqa: ARG002
         if self.opts["disown"]:
-            raise Error("disown: the command would end with this program: use nohup ... &")
+            raise Error(
+                "disown is not supported, because the command would be killed when this program"
+                " exits. Use `nohup ... &` instead."
+            )
         if reason := astray(self.context.inventory, command):
             raise Error(reason)
         # As in Fabric, the host's shell expands the values: {"PATH": "$PATH:/opt/bin"}.
@@ -156,7 +161,10 @@ class Executor(fabric.Executor):  # type: ignore[misc]
 
     def parameterize(self, call: Any, connection_init_kwargs: dict[str, Any]) -> Any:
         if set(connection_init_kwargs) != {"host"}:
-            raise Error(f"{connection_init_kwargs}: name only the host: the inventory has the rest")
+            raise Error(
+                f"Expected only a host name, got {connection_init_kwargs}."
+                " Connection settings come from the inventory."
+            )
         inventory = open_inventory(None, reaches_hosts=False)
         name = _host(inventory, connection_init_kwargs["host"]).name
         given = {"inventory": inventory, "host": name}
@@ -168,7 +176,7 @@ class Executor(fabric.Executor):  # type: ignore[misc]
         except CommandError as error:
             raise Exit(with_program_name(str(error)), error.code) from None
         except NothingToDo:
-            raise Exit("name the hosts for this command: -H h1,h2", UNKNOWN) from None
+            raise Exit("Specify the hosts to run on, such as -H h1,h2.", UNKNOWN) from None
         except KeyboardInterrupt:
             raise Exit(code=INTERRUPTED) from None
 

@@ -74,7 +74,7 @@ def destroy(inventory: Path, name: str) -> None:
     try:
         CoreCluster(inventory).destroy(yes=True)
     except Error as error:
-        sys.stderr.write(f"cluster {name} stays: {error}\n")
+        sys.stderr.write(f"Could not remove cluster {name}. {error}\n")
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler)

@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
+from provision.reporting.formats import sentence
+
 #: Options that name what a command is about, and options for the same thing in other commands.
 SELECTORS = ("--job", "--host", "--run", "--name")
 SYNONYMS = {
@@ -34,34 +36,36 @@ def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
     text, context = str(error), error.context
     task = context.name if context and context.name else ""
     if match := WITHOUT_VALUE.search(text):
-        text = f"--{match[1]} needs a value"
+        text = f"--{match[1]} needs a value."
     elif match := UNKNOWN.search(text):
         text = _unknown(match[1], argv, task, _options(context), list(tasks))
-    return f"{text.rstrip('!.')}; see: {f'fab --help {task}' if task else 'fab -l'}"
+    hint = f"Run `fab --help {task}` for usage." if task else "Run `fab -l` to list the commands."
+    return f"{sentence(text.rstrip('!'))} {hint}"
 
 
 def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: list[str]) -> str:
     previous = argv[argv.index(word) - 1] if word in argv[1:] else ""
     if previous.startswith("--") and [a.partition("=")[0] for a in argv].count(previous) > 1:
-        return f"{previous} is given twice"
+        return f"{previous} was given twice."
     if previous == task and task in MEANT and not word.startswith("-"):
         option = "--for" if task == "partition" and word[:1].isdigit() else MEANT[task]
-        return f"{word}: {task} takes options only, such as {option} {shlex.quote(word)}"
+        return f"Unexpected argument {word!r}. Did you mean {option} {shlex.quote(word)}?"
     if os.path.exists(word) or "/" in word:
         return (
-            f"{word}: a file too many: the shell has expanded a glob, or a name has a blank; "
-            "put quotes around it, --input '/path/*.txt'"
+            f"Unexpected argument {word!r}. Put quotes around globs and file names that contain"
+            " spaces, as in --input '/path/*.txt'."
         )
     if word.startswith("-"):
         synonym = SYNONYMS.get(word.partition("=")[0], "")
-        meant = f", did you mean {synonym}?" if synonym in options else _close(word, options)
-        return f"{word}: no such option{meant}"
+        meant = f" Did you mean {synonym}?" if synonym in options else _close(word, options)
+        return f"No such option: {word}.{meant}"
     similar = _close(word, tasks)
     if not task or similar:
-        return f"{word}: no such command{similar}"
+        return f"No such command: {word}.{similar}"
     likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
     option = next((name for name in likely if name in options), "")
-    return f"{word}: {task} takes options only{option and f', such as {option} {word}'}"
+    hint = f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
+    return f"Unexpected argument {word!r}. {hint}"
 
 
 def _options(context: ParserContext | None) -> list[str]:
@@ -70,4 +74,4 @@ def _options(context: ParserContext | None) -> list[str]:
 
 def _close(word: str, names: Iterable[str]) -> str:
     similar = difflib.get_close_matches(word.partition("=")[0], list(names), n=2, cutoff=0.7)
-    return f", did you mean {' or '.join(similar)}?" if similar else ""
+    return f" Did you mean {' or '.join(similar)}?" if similar else ""

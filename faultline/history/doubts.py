@@ -56,9 +56,9 @@ def silent_clients(
         is_renamed = name not in expected and len(operations) <= RENAMED_TRIES
         is_renamed = is_renamed and all(one.began >= first_timeout for one in operations)
         if not operations:
-            yield f"client {name} recorded no operation"
+            yield f"client {name} recorded no operations"
         elif not is_renamed and not any(map(is_heard, operations)):
-            yield f"client {name} never had an answer{first_error(operations)}"
+            yield f"client {name} never got a response{first_error(operations)}"
 
 
 def is_change_seen(operations: Sequence[Operation]) -> bool:
@@ -92,7 +92,7 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     earlier = _longest_outage([one for one in operations if one.ended <= last])
     if earlier >= OUTAGE_SECONDS and seconds <= 3 * earlier:
         return ""
-    return f"the last {len(vain):,} {unit} had no answer{first_error(vain)}"
+    return f"the last {len(vain):,} {unit} got no response{first_error(vain)}"
 
 
 def _longest_outage(operations: Sequence[Operation]) -> float:
@@ -119,8 +119,8 @@ def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, s
         return "", ""
     end = max((one.began for one in history), default=-math.inf)
     if first.began > end:
-        return f"every fault began after the last operation; the first: {first.text}", ""
+        return f"the first fault started after the last operation ({first.text})", ""
     longest = max((one.ended - one.began for one in history if one.ended < last.began), default=0)
     if answered >= first.began and end - last.began <= min(2 * longest, LATE_SECONDS):
-        return "", f"the clients ended too early to test the last fault: {last.text}"
-    return f"nothing was answered after the last fault began: {last.text}", ""
+        return "", f"the clients stopped too early to test the last fault ({last.text})"
+    return f"no operation succeeded after the last fault started ({last.text})", ""

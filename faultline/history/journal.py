@@ -34,13 +34,13 @@ class Journal:
         weakref.finalize(self, os.close, descriptor).atexit = False
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a History cannot be pickled: fork, or use cluster.clients()")
+        raise TypeError("A History cannot be pickled. Fork the process, or use cluster.clients().")
 
     def append(self, identifier: str, state: str, line: str) -> None:
         """Append a record by one write, into which the kernel mixes no other."""
         record = f"\n{identifier}\t{state}\t{line}\t".encode()
         if os.write(self.descriptor, record) < len(record):
-            raise MemoryError("no room is left for the history")
+            raise MemoryError("There is no space left to record the history.")
 
     def lines(self, now: Callable[[], float]) -> list[str]:
         """Return the operations in the order of their ends; last those that still run."""

@@ -14,6 +14,7 @@ from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, Operat
 from faultline.history.sets import judge_set
 from faultline.history.values import address_in, canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+from provision.reporting.formats import format_list, plural
 
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
 
@@ -57,11 +58,12 @@ def judge(
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
             error = doubts.first_error(history)
-            unknown.append(f"none of {len(history):,} operations had an answer{error}")
+            unknown.append(f"no operation got a response ({len(history):,} attempted){error}")
         if not unknown and not any(one.kind in kinds for one in history):
-            unknown.append(f"there was no {' or '.join(kinds)}" if history else NOTHING)
+            missing = f"the history contains no {format_list(kinds, 'or')} operations"
+            unknown.append(missing if history else NOTHING)
         number = sum(one.result != FAIL and one.kind in kinds for one in history)
-        found = Verdict.of((), unknown, f"all answers were possible; operations: {number:,}")
+        found = Verdict.of((), unknown, f"no violations found in {plural(number, 'operation')}")
     start = min((operation.began for operation in history), default=0.0)
     evidence = replace(evidence, notes=[note] if note else [])
     return replace(found, start=start, evidence=evidence, given=given)
@@ -78,8 +80,8 @@ def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
         keys.pop((False, one.of), None)
         keys.pop((True, one.of), None)
     return keys, [
-        f"operations of kind {kind!r} were left out ({number:,}): the kinds are"
-        f" {', '.join(REGISTERS + SETS)}"
+        f"skipped {plural(number, 'operation')} of unknown kind {kind!r}"
+        f" (expected {format_list(REGISTERS + SETS, 'or')})"
         for kind, number in Counter(one.kind for one in others).items()
     ]
 
@@ -95,7 +97,7 @@ def _judge_keys(
         if error is None:
             continue
         if is_set not in asked:
-            unknown[is_set, name] = f"{name} was left out, and is {error!r}"
+            unknown[is_set, name] = f"{name} was excluded from this check, but is {error!r}"
         elif error.verdict == INVALID:
             return error, {}
         else:
@@ -110,14 +112,19 @@ def _judge_key(
     if not any(one.result == OK for one in operations):
         if any(map(doubts.is_heard, operations)):
             return None
-        return Verdict(UNKNOWN, f"{name} never had an answer{doubts.first_error(operations)}")
+        return Verdict(
+            UNKNOWN, f"no operation on {name} got a response{doubts.first_error(operations)}"
+        )
     values = (one.value for one in operations if type(one.value) is not int)
     if address := next(filter(None, map(address_in, values)), ""):
-        reason = f"{name} has {address}, which cannot be compared: record its content instead"
+        reason = f"{name} contains {address}, which cannot be compared (record its data instead)"
         return Verdict(UNKNOWN, reason)
     error = judge_set(name, operations) if is_set else judge_register(name, operations, deadline)
     if error is not None and error.verdict == INVALID and (text := _number_as_text(operations)):
-        reason = f"{name} was given the number {text}, and read as text: record both as one type"
+        reason = (
+            f"the number {text} was written to {name} but read back as a string"
+            " (record both as the same type)"
+        )
         return Verdict(UNKNOWN, reason)
     return error
 
@@ -148,7 +155,7 @@ def _thin(
         reads = [one for one in history if one.kind in READS]
         yield doubts.last_outage(history, "operations") or doubts.last_outage(reads, "reads")
     if len(history) > 1 and all(one.began == one.ended == history[0].began for one in history):
-        yield "the clock stood still, so any order is possible"
+        yield "all operations have the same timestamp, so any order is possible"
 
 
 def _unseen_changes(keys: Keys) -> Iterator[str]:
@@ -162,4 +169,4 @@ def _unseen_changes(keys: Keys) -> Iterator[str]:
         changes = [one for one in operations if one.kind not in READS]
         if len(changes) > (doubts.UNSEEN_CHANGES if is_set in with_seen else 0):
             error = doubts.first_error(changes)
-            yield f"no read saw a change of {name} ({len(changes):,} tried){error}"
+            yield f"no read observed an update to {name} ({len(changes):,} attempted){error}"

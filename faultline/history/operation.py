@@ -13,6 +13,7 @@ import msgspec
 
 from faultline.history.values import plain
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import plural, sentence
 
 #: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
 #: time.
@@ -54,8 +55,9 @@ class Operation:
         if self.kind == "swap":
             value = f"{self.value[0]!r} -> {self.value[1]!r}"
         elif self.kind == "read_all" and isinstance(self.value, list):
-            value = f"{len(self.value)} elements"
-        return f"{self.kind} {self.of}{':' * self.kind.startswith('read')} {shortened(value)}"
+            value = plural(len(self.value), "element")
+        separator = ": " if self.kind.startswith("read") else " "
+        return f"{self.kind} {self.of}{separator}{shortened(value)}"
 
     def line(self) -> str:
         """Return the operation as JSON, without an empty error."""
@@ -96,7 +98,7 @@ def read(text: str, file: str = "history", *, strict: bool = False) -> list[Oper
         try:
             operations.append(_operation(line, strict))
         except (ValueError, RecursionError) as error:
-            message = f"{file}, line {number}: {error}: not as docs/formats.md describes"
+            message = f"{file}, line {number}: {sentence(error)} See docs/formats.md."
             raise UsageError(message) from None
     return operations
 
@@ -108,12 +110,13 @@ def _operation(text: str, strict: bool) -> Operation:
     except ValueError:  # Python also writes NaN and lone surrogates, which msgspec refuses
         line = msgspec.convert(_loads(text), _Line)
     if not -math.inf < line.began <= line.ended < math.inf:
-        is_reversed = line.ended < line.began
-        raise ValueError("it ended before it began" if is_reversed else "a time is not finite")
+        if line.ended < line.began:
+            raise ValueError("The operation ended before it began.")
+        raise ValueError("Timestamps must be finite.")
     if line.result not in (OK, FAIL, UNKNOWN):
-        raise ValueError(f"result {line.result!r} is none of ok, fail and unknown")
+        raise ValueError(f"'result' must be ok, fail or unknown, got {line.result!r}.")
     if line.kind == "swap" and not (isinstance(line.value, list) and len(line.value) == 2):
-        raise ValueError("the value of a swap is [old, new]")
+        raise ValueError("The value of a swap must be [old, new].")
     if strict:
         _require_known(line)
     return Operation(
@@ -132,25 +135,27 @@ def _loads(text: str) -> Any:
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:  # its message would name line 1
-        raise ValueError(f"no JSON object: {error.msg} at column {error.colno}") from None
+        raise ValueError(f"Invalid JSON at column {error.colno}: {error.msg}") from None
 
 
 def _require_known(line: _Line) -> None:
     """Raise ValueError if the judges or a timeline would misread the line."""
     if line.began < EARLIEST:
         raise ValueError(
-            f"began {line.began:g} is not in seconds since 1970: add the time of the start"
-            " (the history of a chaos run is a run already)"
+            f"'began' must be in seconds since 1970, got {line.began:g}. Add the start time to"
+            " relative timestamps. (Chaos runs are already recorded and do not need importing.)"
         )
     if line.ended >= LATEST:
         units = {1e3: "milliseconds", 1e6: "microseconds", 1e9: "nanoseconds"}
         hints = (
-            f": divide {unit} by {factor:,.0f}"
+            f" If it is in {unit}, divide by {factor:,.0f}."
             for factor, unit in units.items()
             if EARLIEST <= line.ended / factor < LATEST
         )
-        raise ValueError(f"ended {line.ended:.0f} is not in seconds since 1970{next(hints, '')}")
+        raise ValueError(
+            f"'ended' must be in seconds since 1970, got {line.ended:.0f}.{next(hints, '')}"
+        )
     if line.kind not in REGISTERS and line.kind not in SETS:
-        raise ValueError(f"kind {line.kind!r} is none of {', '.join(REGISTERS + SETS)}")
+        raise ValueError(f"'kind' must be one of {', '.join(REGISTERS + SETS)}, got {line.kind!r}.")
     if line.value is ... and line.kind not in READS:
-        raise ValueError(f"the {line.kind} has no key `value`")
+        raise ValueError(f"The {line.kind} operation is missing the 'value' key.")

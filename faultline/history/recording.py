@@ -85,7 +85,7 @@ class History:
         try:
             yield operation
             if operation.value is ... and operation.result == OK:
-                operation.fail("the block set no value")
+                operation.fail("the block did not set a value")
             elif isinstance(operation.value, Iterator):  # it may ask the system only now
                 operation.value = list(operation.value)
         except BaseException as error:
@@ -115,7 +115,7 @@ class History:
         except Exception as error:
             if (module := type(error).__module__) != "builtins":
                 name = f"{module}.{type(error).__qualname__}"
-                error.add_note(f"If this means that no answer came, write no_answer={name}")
+                error.add_note(f"To treat this error as a missing response, pass no_answer={name}.")
             raise
 
     def _client(self) -> str:

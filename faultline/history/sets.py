@@ -12,6 +12,7 @@ from operator import attrgetter
 from faultline.history.operation import FAIL, OK, Operation, shortened
 from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+from provision.reporting.formats import plural
 
 
 def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
@@ -36,7 +37,8 @@ def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
             continue
         if not isinstance(one.value, list | dict | None):
             value = shortened(repr(one.value))
-            return Verdict(UNKNOWN, f"a read of {name} gave {value}: set `value` to all elements")
+            reason = f"a read of {name} returned {value} (`value` must be a collection of elements)"
+            return Verdict(UNKNOWN, reason)
         elements = Counter(map(canonical, one.value or ()))
         for text, times in elements.items():
             if times > 1 or text not in known:
@@ -47,9 +49,9 @@ def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
             before = {text: first for text, first in known.items() if first.ended < one.began}
             if lost := sorted(before.keys() - elements):
                 reason = (
-                    f"{name} has lost {len(lost):,} of {len(before):,} acknowledged elements, such"
-                    f" as {shortened(lost[0])}, and has {len(elements.keys() - before):,} that are"
-                    " not acknowledged"
+                    f"{name} lost {len(lost):,} of {plural(len(before), 'acknowledged element')},"
+                    f" including {shortened(lost[0])}, and contains"
+                    f" {plural(len(elements.keys() - before), 'unacknowledged element')}"
                 )
                 firsts = [before[text] for text in lost]
                 return Verdict(INVALID, reason, (firsts[0], one), lost=tuple(firsts))
@@ -65,7 +67,7 @@ def _surplus(
     possible = sum(add.result != FAIL and add.began <= read.ended for add in adds)
     if times <= possible:
         return None
-    reason = f"{name} has {shortened(text)}, which nobody added"
+    reason = f"{name} contains {shortened(text)}, which had not been added"
     if possible:
-        reason = f"{name} has {times:,} copies of {shortened(text)}, more than were added"
+        reason = f"{name} contains {times:,} copies of {shortened(text)}, more than were added"
     return Verdict(INVALID, reason, tuple(sorted([*adds[:3], read], key=attrgetter("began"))))

@@ -45,7 +45,7 @@ class Surroundings:
         try:
             faults = self.ask(start)["faults"]
         except CommandError as error:
-            return [], [*gaps, f"the faults are not known: {error}"]
+            return [], [*gaps, f"could not list the faults: {error}"]
         return [
             one | {key: one[key] - epoch for key in ("began", "ended") if one[key] is not None}
             for one in faults

@@ -39,6 +39,7 @@ class Verdict:
         reasons = [*dict.fromkeys(wrong or doubts)]
         if len(reasons) > REASONS:
             reasons[REASONS:] = [f"and {len(reasons) - REASONS:,} more"]
+        reasons[:-1] = [reason.removesuffix(".") for reason in reasons[:-1]]
         return cls(INVALID if wrong else UNKNOWN if doubts else VALID, "; ".join(reasons) or right)
 
     def __bool__(self) -> bool:
@@ -55,7 +56,7 @@ class Verdict:
         width = max((len(operation.process) for operation in self.witness), default=0)
         lines = [
             f"{one.began - zero:8.3f} to {one.ended - zero:.3f} s  {one.process:{width}}  {one}"
-            + {OK: "", FAIL: " (refused)"}.get(one.result, " (no answer)")
+            + {OK: "", FAIL: " (refused)"}.get(one.result, " (no response)")
             for one in self.witness
         ]
         return "\n".join([repr(self), *lines, *self.evidence.lines(zero)])
@@ -72,5 +73,8 @@ class Verdict:
         """Return the result of a command, with exit code 1 if invalid and 2 if unknown."""
         text = "\n".join(lines)
         return Result(
-            answer, lines, text * (self.verdict == INVALID), text * (self.verdict == UNKNOWN)
+            answer,
+            lines,
+            failed=text if self.verdict == INVALID else "",
+            unknown=text if self.verdict == UNKNOWN else "",
         )

@@ -99,8 +99,9 @@ class Command:
     def checked(self, options: Options) -> Options:
         """Return the options that are set, with plain values. Raises UsageError."""
         if unknown := options.keys() - self.parameters.keys():
-            known = ", ".join(self.parameters) or "none"
-            raise UsageError(f"{min(unknown)}: no such option: there are {known}")
+            known = ", ".join(self.parameters)
+            hint = f"Choose from {known}." if known else "This command takes no options."
+            raise UsageError(f"No such option: {min(unknown)}. {hint}")
         return {
             name: plain(self.parameters[name], value)
             for name, value in options.items()
@@ -153,7 +154,7 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
     def short(self: Commands, /, **options: Any) -> Any:
         __tracebackhide__ = True
         if "process" in options:
-            raise Error(f"{name} takes no process. Use {original.name} to choose one.")
+            raise Error(f"{name} does not take a process. Use {original.name} to choose one.")
         return method(self, process=process, **options)
 
     short.__name__, short.__doc__ = name.replace("-", "_"), doc

@@ -64,9 +64,7 @@ class HostCommands(Commands):
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
         if orphans and limit is not None:
-            raise UsageError(
-                "--orphans: hosts of --limit are in the inventory, and orphans are not"
-            )
+            raise UsageError("--orphans and --limit cannot be used together.")
         return commands.destroy(inventory, [] if orphans else hosts, self._listener, yes=yes)
 
     @own_process
@@ -165,20 +163,20 @@ class HostCommands(Commands):
         from faultline.observe import logs
 
         if follow and not self._listener.is_person:
-            raise UsageError("--json: not with --follow, which never ends; nor from Python")
+            raise UsageError(
+                "--follow never returns, so it cannot be used with --json or from Python."
+            )
         inventory, count = self._open(), units.count(0, 999_999).option("--lines", lines)
         if job is not None:
             if process or follow:
-                raise UsageError(
-                    "--job: not with --process or --follow; tasks' logs are shown as they are"
-                )
+                raise UsageError("--job cannot be used with --process or --follow.")
             hosts = named_hosts(inventory, "--host", host)
             return logs.of_tasks(inventory, hosts, job, count, self._listener)
         if process is None and len(inventory.programs) == 1:
             process = inventory.programs[0].name
         if process is None or (host is None and len(inventory.hosts) > 1):
             raise UsageError(
-                "needed are --host and --process: fab logs --host h1 --process worker-0"
+                "Specify --host and --process, as in `fab logs --host h1 --process worker-0`."
             )
         one = named_host(inventory, "--host", host)
         if follow:
@@ -236,7 +234,7 @@ class HostCommands(Commands):
 
         inventory = self._open()
         if command is None:
-            raise UsageError("the program is missing: fab exec --host h1 ip address")
+            raise UsageError("Specify a program to run, as in `fab exec --host h1 ip address`.")
         one = named_host(inventory, "--host", host) if host else None
         return shell.run(inventory, one, command, self._listener)
 

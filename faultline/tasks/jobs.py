@@ -153,21 +153,20 @@ class JobCommands(Commands):
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
         inputs, name, update = listed(input, None), options.get("name"), options.get("update")
         if input == [] and not name:
-            raise UsageError("input is an empty list: name the files")
+            raise UsageError("input is an empty list. Specify the files to count.")
         if not inputs and name is None and not (replace or update):
             if inventory.job.input:
                 inputs = input_patterns.of_inventory(inventory)
                 named = input_patterns.format_globs("\n".join(inputs))
-                listener.say(f"counting {named}, the [job] input of {inventory.path}")
-                listener.say("other files: fab start-job --input '/path/*.txt'")
+                listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
+                listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
             elif not options.keys() & {"split_size", "local", "commit"}:
                 request = job_request(inventory, [], **options | {"name": "sample"})
                 return start_job.start_sample(inventory, request, listener, top=words, wait=wait)
         request = job_request(inventory, inputs, **options)
         if replace and (update or not name or not inputs):
             raise UsageError(
-                "--replace: it needs --name NAME and --input '/path/*.txt', and no --update: the"
-                " job of that name is deleted, and these files are counted anew"
+                "--replace requires --name and --input, and cannot be used with --update."
             )
         if update:
             change = partial(revisions.update, request=request)
@@ -203,7 +202,7 @@ class JobCommands(Commands):
         settings = stream_options(**options)
         if bool(inputs) == bool(settings.watch):
             raise UsageError(
-                "say which files to send, by one of --input '/path/*.txt' and --watch /path"
+                "Specify the files to send with either --input '/path/*.txt' or --watch /path."
             )
         job = job_request(
             inventory, inputs or input_patterns.of_folder(settings.watch),
@@ -259,16 +258,17 @@ class JobCommands(Commands):
         inputs, arguments = listed(input, None), listed(arg, None)
         for name, value in (("app", app), ("input", inputs), ("output", output)):
             if not value:
-                raise UsageError(f"--{name} is missing; see: fab --help map-reduce")
+                raise UsageError(f"--{name} is missing. Run `fab --help map-reduce` for usage.")
         file = run_map_reduce.app_file(str(app))
         if engine != "cluster":
             for name in sorted(options.keys() & {"name", "no_speculation", "task_timeout"}):
-                raise UsageError(f"--{name.replace('_', '-')}: only with --engine cluster")
+                raise UsageError(f"--{name.replace('_', '-')} requires --engine cluster.")
             values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
             values |= {"engine": engine, "address": address, "keep": keep}
             return run_map_reduce.on_this_machine(values, self._listener)
         if address or keep:
-            raise UsageError(f"--{'address' if address else 'keep'}: not with --engine cluster")
+            option = "--address" if address else "--keep"
+            raise UsageError(f"{option} cannot be used with --engine cluster.")
         from faultline.jobs.mapreduce.request import request
 
         inventory = self._open()
@@ -294,7 +294,9 @@ class JobCommands(Commands):
 
         inventory = self._open()
         if not (inputs := listed(input, None)):
-            raise UsageError("--input is missing: name the files to retract, --input '/path/*.txt'")
+            raise UsageError(
+                "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."
+            )
         change = partial(revisions.retract, name=job or "", pattern=input_patterns.joined(inputs))
         return revise(inventory, change, self._listener, wait=not no_wait)
 
@@ -342,8 +344,7 @@ class JobCommands(Commands):
         inventory = self._open()
         if [job, older_than, all_but].count(None) != 2 or job == "":
             raise UsageError(
-                "say which jobs, by one of --job NAME, --older-than 7d (ended jobs that started"
-                " before then) and --all-but 10 (ended jobs that are not among the latest 10)"
+                "Specify the jobs to delete with exactly one of --job, --older-than or --all-but."
             )
         if job:
             return delete_job(inventory, job, dry_run=dry_run)
@@ -361,5 +362,5 @@ class JobCommands(Commands):
 
         inventory = self._open()
         if not job:
-            raise UsageError("--job is missing: name the job to end, --job NAME")
+            raise UsageError("--job is missing. Specify the job to cancel with --job NAME.")
         return delete_job(inventory, job, running=True)

@@ -33,7 +33,10 @@ class Fault(dict[Key, Any]):
     def __enter__(self) -> Self:
         """Raises Error for a kill or power cut that does not last; `kill_redis` allows that."""
         if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
-            raise Error("what was killed starts again at once: keep it down by for_=SECONDS")
+            raise Error(
+                "Killed processes restart immediately. Pass for_=SECONDS to keep them down during"
+                " the block."
+            )
         for part in self._parts:
             if part["target"] != part["id"]:  # faults of links and hosts add up
                 _held[part["id"]] = _place(self._cluster, part)
@@ -47,8 +50,8 @@ class Fault(dict[Key, Any]):
         limits = [fault["seconds_left"] for fault in self.end()]
         if error is None and limits and lasted > min(limits):
             raise Error(
-                f"the fault ended by itself after {min(limits):g} s, before the block did: give it"
-                " more time by for_"
+                f"The fault expired after {min(limits):g} s, before the block finished."
+                " Pass a longer duration as for_=SECONDS."
             )
 
     def end(self) -> list["Lasting"]:
@@ -90,8 +93,8 @@ def lasting(
             for part in plan.get("faults", ()):
                 if _place(self, part) in list(_held.values()):
                     raise Error(
-                        f"{part['fault']}: {part['host']} {part['target']} has this fault from an"
-                        " outer block, which would lose it: end that one first, by its end()"
+                        f"{part['host']} {part['target']} already has a {part['fault']} fault from"
+                        " an outer block. Call end() on that fault before replacing it."
                     )
             if "seed" in plan:
                 options["seed"] = plan["seed"]  # the same random choice

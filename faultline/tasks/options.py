@@ -64,7 +64,7 @@ def plain(parameter: Parameter, value: Any) -> Any:
     kind, name = kind_of(parameter), parameter.name
     if parameter.default is False:
         if value not in (0, 1):
-            raise UsageError(f"{name} is True or False, not {value!r}")
+            raise UsageError(f"{name} must be True or False, got {value!r}.")
         return bool(value)
     if isinstance(value, Mapping):
         value = value.items()
@@ -72,11 +72,11 @@ def plain(parameter: Parameter, value: Any) -> Any:
         return _one(name, kind, value)
     items = [_one(name, kind, item) for item in value]
     if not items and parameter.default != ():  # a repeatable option is a list anyway
-        raise UsageError(f"{name} is an empty list: name at least one")
+        raise UsageError(f"{name} is an empty list. Specify at least one value.")
     if kind.several:
         return (sorted if isinstance(value, Set) else list)(map(str, items))
     if len(items) > 1:
-        raise UsageError(f"{name} takes one value, not {len(items)}")
+        raise UsageError(f"{name} takes one value, got {len(items)}.")
     return items[0]
 
 
@@ -90,7 +90,7 @@ def _one(name: str, kind: Value, value: Any) -> str | float:
     if _is_several(value) and kind.joint:
         return kind.joint.join(map(str, value))
     if _is_several(value) or isinstance(value, bool | timedelta | None):
-        raise UsageError(f"{name} cannot take {value!r}")
+        raise UsageError(f"{value!r} is not a valid value for {name}.")
     if type(value) in (int, float) and kind.name in ("NUMBER", "PERCENT", "DURATION", "SIZE"):
         return value  # type: ignore[no-any-return]
     text = os.fsdecode(value) if isinstance(value, bytes | os.PathLike) else str(value)

@@ -34,7 +34,7 @@ def _replicas(inventory: Inventory, option: str, given: Several) -> list[str]:
 def _to_ask(inventory: Inventory, host: Several, each: bool) -> tuple[list[Host], bool]:
     """Return the replicas of --host or --each, and whether each of them is asked."""
     if host is not None and each:
-        raise UsageError("name the replicas by one of --host h1,h2 and --each")
+        raise UsageError("--host and --each cannot be used together.")
     hosts = named_hosts(inventory, "--host", host, inventory.replicas)
     return hosts, each or (host is not None and len(hosts) > 1)
 
@@ -43,7 +43,7 @@ def _in_utf8(word: str) -> str:
     try:  # in an ASCII locale Python leaves other bytes undecoded
         return word.encode(errors="surrogateescape").decode()
     except UnicodeError:
-        raise UsageError(f"--words {word!r}: not UTF-8, as every counted word is") from None
+        raise UsageError(f"--words must be valid UTF-8, got {word!r}.") from None
 
 
 class ResultCommands(Commands):
@@ -102,7 +102,7 @@ class ResultCommands(Commands):
             *listed(word, None),
         ]
         if not requested:
-            raise UsageError("--words is missing: name the words, --words 'the of'")
+            raise UsageError("--words is missing. List the words to count, as in --words 'the of'.")
         return count(inventory, job or "", [*map(_in_utf8, requested)], hosts, each=each)
 
     @command
@@ -144,7 +144,7 @@ class ResultCommands(Commands):
         inventory = self._open_counting()
         lost = _replicas(inventory, "--without", without or None)
         if len(lost) == len(inventory.replicas):
-            raise UsageError("--without: at least one replica must be left to compare")
+            raise UsageError("--without must leave at least one replica to compare.")
         shown = allowed.ROWS.optional("--limit", limit, 10)
         return verify(inventory, job or "", shown, lost, self._listener)
 
@@ -212,8 +212,8 @@ class ResultCommands(Commands):
                 inventory, job or "", Path(import_ or ""), targets, self._listener
             )
         raise UsageError(
-            f"{', '.join(sorted(used)) or 'no option'}: allowed are --from HOSTS --to HOSTS,"
-            " --export HOST --file FILE, and --import FILE --to HOSTS"
+            "Expected `--from HOSTS --to HOSTS`, `--export HOST --file FILE` or"
+            f" `--import FILE --to HOSTS`, got {', '.join(sorted(used)) or 'no options'}."
         )
 
     @command
@@ -233,7 +233,7 @@ class ResultCommands(Commands):
 
         inventory = self._open()
         if not file:
-            raise UsageError("FILE is missing: name a file that History.save has written")
+            raise UsageError("FILE is missing. Specify a file written by History.save().")
         return record_history(inventory, Path(file), self._listener, Path(logs) if logs else None)
 
     @command
@@ -272,5 +272,5 @@ class ResultCommands(Commands):
         from faultline.observe.runs import timeline
 
         if run and job:
-            raise UsageError("--run and --job exclude each other: choose one")
+            raise UsageError("--run and --job cannot be used together.")
         return timeline(self._open(reaches_hosts=bool(job)), run, job, self._listener, show=open)

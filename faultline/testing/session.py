@@ -99,13 +99,13 @@ class SessionCluster:
         """Yield the title and text of each part of the report: verdicts, faults, and the programs'
         logs. Its times count from the test's begin."""
         for verdict in self._verdicts:
-            yield "verdict, with times since the test's begin", verdict.text(self._began)
+            yield "verdict (times are from the start of the test)", verdict.text(self._began)
         try:
             past = self._past()
             texts = lines(past["faults"], self._seconds)
             texts += exit_lines(past["exits"], self._seconds)
-            texts += [f"not known for {name}: {why}" for name, why in past["errors"].items()]
-            yield "faults since the test's begin", "\n".join(texts) or "none"
+            texts += [f"could not query {name}: {why}" for name, why in past["errors"].items()]
+            yield "faults during the test", "\n".join(texts) or "none"
             for run in self._surroundings.runs:
                 yield "history, logs and timeline", str(run)
             for host in self._inventory.hosts:
@@ -116,7 +116,7 @@ class SessionCluster:
                         "\n".join(log["lines"]) or "empty",
                     )
         except Error as error:
-            yield "the cluster does not answer", str(error)
+            yield "the cluster is not responding", str(error)
 
 
 @contextmanager
@@ -138,8 +138,8 @@ def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[S
             flock(file, LOCK_EX | LOCK_NB)
         except BlockingIOError:
             raise Error(
-                f"{inventory.path}: another pytest process uses its cluster. With pytest-xdist,"
-                " keep these tests in one process: pytest --dist loadgroup"
+                f"Another pytest process is using the cluster in {inventory.path}. If you use"
+                " pytest-xdist, run `pytest --dist loadgroup` to keep these tests in one process."
             ) from None
         session = SessionCluster(factory(inventory.path), inventory)
         stays = _exists(session.cluster, inventory)
@@ -163,8 +163,8 @@ def _outside(inventory: Inventory) -> dict[str, str]:
     if not abilities(inventory).has_namespace:
         return {address: astray(inventory, address) for address in inventory.cluster.written}
     return {
-        address: f"{address} is {name}: connect in `with cluster.inside({name!r}):`"
-        " or by cluster.clients()"
+        address: f"{name} ({address}) is only reachable from inside the cluster."
+        f" Connect within `with cluster.inside({name!r}):` or use cluster.clients()."
         for name, address in ((host.name, host.address) for host in inventory.hosts)
     }
 

@@ -30,34 +30,34 @@ TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after":
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog=report.COMMAND,
-        description="Cut every set of links between workers and Redis servers, each in the middle "
-        "of a job; heal, repair, and compare every count. Three hosts have 511 such sets, each of "
-        "which takes about 10 s on two cores. Makes a cluster for it, and destroys "
-        "it at the end.",
-        epilog="exit codes: 0 all exact; 1 some set is not; 2 wrong usage or unknown; "
-        "130 interrupted. example: scripts/cut_sets --only 40 --seed 7",
+        description="Test every combination of blocked links between workers and Redis servers. "
+        "Each trial blocks one set of links in the middle of a job, then heals the network, "
+        "repairs the replicas and verifies every count. With three hosts there are 511 sets, and "
+        "each takes about 10 s on two cores. The trials run on a temporary cluster by default.",
+        epilog="Exit codes: 0 if all counts are exact, 1 if any are wrong, 2 for a usage error or "
+        "an unknown result, 130 if interrupted. Example: scripts/cut_sets --only 40 --seed 7",
     )
     which = parser.add_mutually_exclusive_group()
-    which.add_argument("--classes", action="store_true", help="one set of each class, hosts alike")
-    which.add_argument("--links", help="this set only, such as h1:h1,h2:h3")
-    parser.add_argument("--only", type=int, metavar="N", help="the first N of the shuffled sets")
-    parser.add_argument("--seed", type=int, default=1, help="of the order (default 1)")
-    parser.add_argument(
-        "--keep-going", action="store_true", help="do not stop at the first failure"
+    which.add_argument(
+        "--classes", action="store_true", help="Skip sets that differ only in their host names."
     )
+    which.add_argument("--links", help="Test only this set, such as h1:h1,h2:h3.")
+    parser.add_argument("--only", type=int, metavar="N", help="Test only N randomly chosen sets.")
+    parser.add_argument("--seed", type=int, default=1, help="Seed for shuffling (default: 1).")
+    parser.add_argument("--keep-going", action="store_true", help="Continue after a failure.")
     where = parser.add_mutually_exclusive_group()
-    where.add_argument("--inventory", help="a provisioned cluster of namespaces to use, and leave")
-    where.add_argument("--name", help="the name of the cluster to make (default: random)")
-    parser.add_argument("--report", type=Path, metavar="FILE", help="write a page of Markdown")
-    parser.add_argument("--json", action="store_true", help="one JSON object on standard output")
+    where.add_argument("--inventory", help="Use an existing local cluster and leave it running.")
+    where.add_argument("--name", help="Name of the temporary cluster (default: random).")
+    parser.add_argument("--report", type=Path, metavar="FILE", help="Write a Markdown report.")
+    parser.add_argument("--json", action="store_true", help="Print the result as JSON.")
     return parser
 
 
 def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
     if options.only is not None and options.only < 1:
-        raise UsageError(f"--only {options.only}: allowed is a whole number from 1 on")
+        raise UsageError(f"--only must be at least 1, got {options.only}.")
     if options.report and not options.report.absolute().parent.is_dir():
-        raise UsageError(f"--report {options.report}: its folder does not exist")
+        raise UsageError(f"The parent directory of --report {options.report} does not exist.")
     hosts = _hosts(options.inventory) if options.inventory else ["h1", "h2", "h3"]
     chosen, sets = _chosen_sets(options, hosts)
     coverage = Coverage(len(sets), chosen, options.seed)
@@ -65,11 +65,11 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
         own = None
         if not options.inventory:
             name = options.name or f"cuts-{secrets.token_hex(3)}"
-            listener.say(f"making cluster {name}, which is destroyed at the end")
+            listener.say(f"creating temporary cluster {name}")
             own = stack.enter_context(own_cluster(name, **TABLES))
         inventory = open_inventory(str(own.inventory) if own else options.inventory)
         runner = stack.enter_context(trials(inventory, listener))
-        listener.say(f"{chosen}, in the order of --seed {options.seed}")
+        listener.say(f"testing {chosen}, shuffled with --seed {options.seed}")
         stack.callback(lambda: listener.say("\n".join(report.summary(coverage))))
         for links in sets:
             coverage.trials.append(trial := tried(runner, links))
@@ -92,9 +92,7 @@ def _hosts(path: str) -> list[str]:
         or len(hosts) not in (2, 3)
         or len(hosts) != len(inventory.hosts)
     ):
-        raise UsageError(
-            "--inventory: allowed are 2 or 3 hosts on this machine, each with a replica"
-        )
+        raise UsageError("--inventory must describe 2 or 3 local hosts, each with a replica.")
     return hosts
 
 
@@ -105,7 +103,9 @@ def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, li
         try:
             links = frozenset(by_name[name.strip()] for name in options.links.split(","))
         except KeyError as error:
-            raise UsageError(f"--links {error}: allowed are {', '.join(by_name)}") from None
+            raise UsageError(
+                f"Unknown link {error} in --links. Choose from {', '.join(by_name)}."
+            ) from None
         return f"--links {options.links}", [links]
     choice, sets = "all sets", list(topology.every_set(topology.links(hosts)))
     if options.classes:

@@ -16,10 +16,10 @@ from provision.reporting.result import Result
 EXACT, INEXACT, UNKNOWN = "exact", "not exact", "unknown"
 COMMAND = "scripts/cut_sets"
 MEDIANS = """
-Medians of the splits applied before the cut, of those left when it began, of the seconds for which
-links were cut, and of the seconds of the whole trial:
+The last four columns are medians. They show how many splits were counted before the partition, how
+many remained when it started, and how long the partition and the whole trial lasted.
 
-| links cut | sets | exact | in the middle | before | after | cut for | whole |
+| blocked links | sets | exact | mid-job | counted | remaining | partition (s) | total (s) |
 | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |"""
 
 
@@ -54,7 +54,7 @@ class Trial:
         """Say why the trial does not prove that counts are exact; "" if it does."""
         if self.verdict != EXACT or self.in_the_middle:
             return self.reason
-        return "no job was in the middle when the links were cut"
+        return "no job was in progress when the links were blocked"
 
 
 def words(links: Iterable[Cut]) -> str:
@@ -80,9 +80,9 @@ class Coverage:
         """It has failed if some set is not exact, and is unknown unless all sets are covered."""
         found = self.as_dict()
         if found["not_exact"]:
-            return Result(found, failed="some set is not exact")
+            return Result(found, failed="At least one set of links produced incorrect counts.")
         is_covered = found["run"] - len(self.failed) == self.chosen_sets
-        return Result(found, unknown="" if is_covered else "some set is not covered")
+        return Result(found, unknown="" if is_covered else "Some sets of links were not tested.")
 
     def as_dict(self) -> dict[str, Any]:
         verdicts = [trial.verdict for trial in self.trials]
@@ -136,16 +136,17 @@ def progress(coverage: Coverage) -> str:
 def summary(coverage: Coverage) -> list[str]:
     """Return the result, and the commands that repeat the sets that failed."""
     texts = [
-        "{run} of {sets} sets of links run in {seconds:.0f} s: {exact} exact,"
+        "tested {run} of {sets} sets of links in {seconds:.0f} s: {exact} exact,"
         " {not_exact} not exact, {unknown} unknown",
-        "jobs in the middle when the links were cut: {in_the_middle}; tried again: {retried}",
-        "cuts beyond lease and adoption: {long}; takeovers: {takeovers}; adoptions: {adoptions}",
+        "partitioned mid-job: {in_the_middle}, retries: {retried}",
+        "long partitions: {long}, takeovers: {takeovers}, adoptions: {adoptions}",
     ]
     texts = [text.format_map(coverage.as_dict()) for text in texts]
     for trial in coverage.failed:
         again = f"{COMMAND} --links {words(trial.links)}"
-        texts.append(f"{trial.verdict}: {trial.problem}\n  again: {again}")
-        texts[-1] += trial.replay and f"\n  or, on a provisioned cluster: {trial.replay}"
+        texts.append(f"{trial.verdict}: {trial.problem}\n  to reproduce: {again}")
+        if trial.replay:
+            texts[-1] += f"\n  or, on a provisioned cluster: {trial.replay}"
     return texts
 
 
@@ -153,5 +154,5 @@ def page(coverage: Coverage) -> str:
     """Return the run as a page of Markdown."""
     lines = [machine(), f"{coverage.chosen}, seed {coverage.seed}", *summary(coverage)]
     rows = [f"| {' | '.join(map(str, row.values()))} |" for row in coverage.as_dict()["by_links"]]
-    title = "# Counts under every set of cut links\n"
+    title = "# Counts under every combination of blocked links\n"
     return "\n".join([title, *(f"- {line}" for line in lines), MEDIANS, *rows, ""])

@@ -26,6 +26,7 @@ from faultline.history.operation import FAIL, Operation, shortened
 from faultline.history.shrinking import shrink
 from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
+from provision.reporting.formats import plural
 
 #: Returns those of some steps that no order explains, or [].
 Checker = Callable[[Sequence[Step]], Sequence[Step]]
@@ -39,23 +40,24 @@ def judge_register(name: str, operations: Sequence[Operation], deadline: float) 
     ``deadline`` is of `time.monotonic`. An error that was found by then is reported, with a witness
     that may be larger than necessary.
     """
-    remedy = "allow more seconds"
+    remedy = "increase the time limit"
     try:
         steps = list(steps_of(operations, deadline))
         certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
         if not any(step.expects for step in certain):
             why = first_error([one for one in operations if one.kind == "read"])
-            return Verdict(UNKNOWN, f"{name} was written, but no read of it succeeded{why}")
+            return Verdict(UNKNOWN, f"{name} was written but never read successfully{why}")
         zones = Zones(steps, deadline)
         checker: Checker = zones.conflict
         part = checker(certain)
         if not part and zones.repeated:
-            remedy = "give each write a value of its own"
+            remedy = "use a unique value for each write"
             checker = Search(steps, deadline).conflict
             part = checker(certain)
     except (TimeoutError, MemoryError) as error:
-        lack = "time was too short" if isinstance(error, TimeoutError) else "memory was too small"
-        reason = f"the {lack} for the {len(operations):,} operations on {name}: {remedy}"
+        resource = "time" if isinstance(error, TimeoutError) else "memory"
+        count = plural(len(operations), "operation")
+        reason = f"ran out of {resource} while checking {count} on {name} ({remedy})"
         return Verdict(UNKNOWN, reason)
     if not part:
         return None
@@ -102,7 +104,9 @@ def _invalid(
     """Return the verdict on a part that no order explains. Its writes make it readable."""
     shown = sorted(_with_writes(part, steps), key=by_begin)
     witness = [operations[step.operation] for step in shown]
-    reason = f"no order explains these {len(shown):,} of {len(operations):,} operations on {name}"
+    reason = (
+        f"these {len(shown):,} of {len(operations):,} operations on {name} are not linearizable"
+    )
     written = {step.makes: step.began for step in reversed(shown)}
     unwritten = [s for s in part if s.expects and written.get(s.expects, math.inf) > s.ended]
     if unwritten:
@@ -110,7 +114,7 @@ def _invalid(
         step = min(unwritten, key=lambda step: (step.expects in EMPTY, -step.began))
         cause, source = _cause(step, steps, operations)
         if source or step.expects not in EMPTY:
-            reason = f"{name} had {shortened(step.expects)}, which {cause}"
+            reason = f"{name} held {shortened(step.expects)}, which {cause}"
             witness += [source] if source and source not in witness else []
     return Verdict(INVALID, reason, tuple(sorted(witness, key=by_begin)))
 
@@ -121,15 +125,15 @@ def _cause(
     """Say why a step may have seen a value that nobody had written, and which write is to blame."""
     for one in operations:
         if one.result == FAIL and one.began <= step.ended and effect(one)[1] == step.expects:
-            return f"only a {one.kind} that failed had written", one
+            return f"was only written by a failed {one.kind}", one
     retyped = {canonical(step.expects)}
     with suppress(ValueError, RecursionError):
         if isinstance(value := json.loads(step.expects), str):
             retyped = {canonical(json.loads(value))}
     for other in steps:
         if other.makes in retyped and other.began <= step.ended:
-            cause = f"nobody had written: {shortened(other.makes)} is of another type"
+            cause = f"had not been written ({shortened(other.makes)} has a different type)"
             return cause, operations[other.operation]
     if any(other.ended < step.began and other.makes for other in steps):
-        return "nobody had written", None
-    return "nobody had written: if it began with that value, record it as a write first", None
+        return "had not been written", None
+    return "had not been written (if it is the initial value, record it as a write first)", None

@@ -29,6 +29,7 @@ from provision.connect.factory import connect_from_outside
 from provision.host.programs import isolation
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
+from provision.reporting.formats import sentence
 
 #: Least seconds that clients have to come to their loops.
 START_SECONDS = 60.0
@@ -50,7 +51,7 @@ class Clients(History):
         self._surroundings, self._clients = surroundings(cluster), names
 
     def _end_running(self, client: str) -> None:
-        self._journal.end_running(f"{client}:", self.now(), "its client was ended")
+        self._journal.end_running(f"{client}:", self.now(), "the client was killed")
 
 
 def surroundings(cluster: CoreCluster) -> Surroundings:
@@ -111,7 +112,10 @@ def clients(
                 Surroundings.present.runs.append(history.run)
     recorded = {one.process.partition("/")[0] for one in read(history.lines())}
     if idle := [name for name in places if name not in recorded]:
-        raise Error(f"no operation of {', '.join(idle)} is in the history: choose others by hosts=")
+        raise Error(
+            f"No operations were recorded by {', '.join(idle)}."
+            " Use hosts= to choose which hosts run clients."
+        )
 
 
 def _enter(inventory: Inventory, name: str) -> list[str]:
@@ -127,17 +131,19 @@ def _enter(inventory: Inventory, name: str) -> list[str]:
 def _pickled(function: Callable[..., object], no_answer: NoAnswer) -> bytes:
     __tracebackhide__ = True
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise Error("a client does not yield: it loops over history.values()")
+        raise Error("A client cannot be a generator. Loop over history.values() without yielding.")
     try:
         inspect.signature(function).bind("history", "host")
     except (TypeError, ValueError):
-        raise Error(f"a client is a function of history and host, not {function!r}") from None
+        raise Error(
+            f"A client must be a function that takes (history, host), got {function!r}."
+        ) from None
     try:
         _Pickler(file := io.BytesIO()).dump((function, no_answer))
     except (TypeError, pickle.PicklingError) as error:
         raise Error(
-            f"the client uses something that cannot go to another process ({error}): make"
-            " connections inside its function"
+            f"Cannot send the client to another process: {sentence(error)}"
+            " Create connections inside the client function."
         ) from None
     return file.getvalue()
 
@@ -156,7 +162,7 @@ def _begin(running: Sequence[Client], timeout: float) -> None:
     for client in _late(running, AT_LOOP, seconds):
         client.end_hanging()
         raise ClientError(
-            f"client {client.name} has not come to its loop over history.values() in"
+            f"Client {client.name} did not start iterating over history.values() within"
             f" {seconds:g} s:\n{client.output()}"
         )
     for client in running:
@@ -173,7 +179,10 @@ def _finish(running: Sequence[Client], timeout: float) -> None:
         for client in _late(running, stage, timeout):
             client.end_hanging()
             LOG.warning(
-                "client %s was ended after %g s:\n%s", client.name, timeout, client.output()
+                "client %s hung and was killed after %g s:\n%s",
+                client.name,
+                timeout,
+                client.output(),
             )
 
 
@@ -205,13 +214,13 @@ def _keep(
                 log = cluster.logs(host=host.name, process=program.name, lines=KEPT_LINES)
                 lines = log["lines"]
             except Error as error:
-                lines = [f"the log is missing: {error}"]
+                lines = [f"Could not read the log. {error}"]
             Path(folder, f"{host.name}-{program.name}.log").write_text("\n".join([*lines, ""]))
     try:
         run = cluster.record_history(file, logs=folder)["run"]
         return Path(cluster.timeline(run=run)["html"]).parent
     except Error as error:
-        LOG.warning("the clients' run is not complete: %s", error)
+        LOG.warning("could not finish saving the run: %s", error)
         return None
 
 

@@ -74,8 +74,8 @@ class Client:
         """Return why the client has failed by itself, with its last output; "" if it has not."""
         if self._was_ended or not (code := self._code()):
             return ""
-        how = f"was ended by {signal.Signals(-code).name}" if code < 0 else "failed"
-        return f"client {self.name} {how}:\n{self.output()}"
+        how = f"was killed by {signal.Signals(-code).name}" if code < 0 else "failed"
+        return f"Client {self.name} {how}:\n{self.output()}"
 
     def output(self) -> str:
         with self._log.open("rb") as log:
