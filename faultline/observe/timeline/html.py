@@ -1,4 +1,4 @@
-"""A timeline as a page that needs no network: it includes plotly's script."""
+"""Draw a timeline as an HTML page. The page embeds plotly, so it works offline."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from plotly.subplots import make_subplots  # type: ignore[import-untyped]
 from faultline.observe.timeline import chart
 from faultline.observe.timeline.reading import Timeline
 
-#: Heights in pixels: a lane of events, a panel, the gap between two panels, the rest.
+#: Heights in pixels of an event lane, a panel, the gap between panels, and the margins.
 LANE, PANEL, GAP, REST = 22, 140, 36, 150
-#: Approximate width of a character of an event's text, as a part of the axis.
+#: The approximate width of one character in an event label, as a fraction of the time axis.
 CHARACTER = 1 / 190
 PAGE = """<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{title}</title></head>
@@ -22,7 +22,7 @@ PAGE = """<!DOCTYPE html>
 
 
 def draw(timeline: Timeline) -> str:
-    """Return the page."""
+    """Render a timeline and return the HTML."""
     panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     height = sum(heights) + GAP * len(panels)
@@ -44,15 +44,16 @@ def draw(timeline: Timeline) -> str:
                         legendgroup=panel.title, legendgrouptitle_text=panel.title),
                 row, 1,
             )  # fmt: skip
-        figure.update_yaxes(
-            type="log" if panel.logarithmic else "linear", rangemode="tozero", row=row
-        )
-    # With a common axis of time, hovering shows the values of that time in every panel.
+        figure.update_yaxes(type="linear", rangemode="tozero", row=row)
+        if panel.logarithmic:
+            ticks = _log_tick_count(panel, timeline)
+            figure.update_yaxes(type="log", nticks=ticks, tickformat=",", row=row)
+    # Share one time axis, so that hovering shows the values in every panel at once.
     axis = f"x{len(heights)}"
     figure.update_traces(xaxis=axis)
     figure.update_xaxes(range=[0, timeline.length], hoverformat=".1f")
     figure.update_xaxes(title_text=timeline.axis, row=len(heights))
-    top = 1 - heights[0] / height  # of the panels, below the events
+    top = 1 - heights[0] / height  # the panels start below the events
     across = {"xref": axis, "yref": "paper", "y0": 0, "y1": top, "layer": "below"}
     for colour, at, until in chart.bands(timeline):
         figure.add_shape(x0=at, x1=until, fillcolor=colour, opacity=0.13, line_width=0, **across)
@@ -77,18 +78,24 @@ def draw(timeline: Timeline) -> str:
     return PAGE.format(title=escape(timeline.title), body=body)
 
 
+def _log_tick_count(panel: chart.Panel, timeline: Timeline) -> int:
+    """Choose plotly's `nticks` for a logarithmic axis, so that the labels do not overlap."""
+    values = [value for line in panel.lines for value in timeline.columns[line.column] if value]
+    return 3 if max(values) / min(values) < 400 else 4  # 3 can leave a wide range with one label
+
+
 def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
-    """Draw the events: one trace for the marks of a kind, and one for each event that lasts."""
-    # An invisible point draws the lanes even without events.
+    """Draw the events, using one trace per marker type and one per event with a duration."""
+    # An invisible point keeps the lanes visible when there are no events.
     figure.add_trace(Scatter(x=[0], y=[0], opacity=0, hoverinfo="skip", showlegend=False), 1, 1)
     for label in lanes.labels:
         event = label.event
-        # A point per second, or per pixel, so that hovering finds the event everywhere.
+        # Add a point every second (or pixel), so that hovering works along the whole bar.
         steps = range(0, int(event["until"] - event["at"]) + 1, 1 + int(timeline.length / 2000))
         x = [*(event["at"] + step for step in steps), event["until"]]
         text = [""] * len(x)
         text[0 if label.text_at == event["at"] else -1] = event["text"]
-        # plotly 6 refuses the shorter #rrggbbaa.
+        # plotly 6 rejects the shorter #rrggbbaa notation.
         red, green, blue = bytes.fromhex(chart.colour(event["kind"]).removeprefix("#"))
         figure.add_trace(
             Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,

@@ -1,4 +1,4 @@
-"""A timeline as a picture, 1600 pixels wide."""
+"""Draw a timeline as a PNG image, 1600 pixels wide."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from typing import Any
 
 import matplotlib as mpl
 from matplotlib.figure import Figure
-from matplotlib.ticker import LogFormatter
+from matplotlib.ticker import Locator, LogLocator, MaxNLocator, NullFormatter
 
 from faultline.observe.timeline import chart
 from faultline.observe.timeline.reading import Timeline
 
-#: Inches: the picture's width, and the heights of a lane of events, of a panel and of the rest.
+#: Sizes in inches: the image width, and the heights of an event lane, a panel and the margins.
 WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.55, 1.3
-#: Approximate width of a character of an event's text, as a part of the axis.
+#: The approximate width of one character in an event label, as a fraction of the time axis.
 CHARACTER = 1 / 215
-#: A legend of more lines would leave no room for the panels. The page has all.
+#: Legends with more entries than this are omitted, because they would crowd out the panels. The
+#: HTML page always shows them.
 LEGEND_LINES = 18
 STYLE: Any = {
     "font.size": 11,
@@ -31,7 +32,7 @@ STYLE: Any = {
 
 
 def draw(timeline: Timeline) -> bytes:
-    """Return the PNG."""
+    """Render a timeline and return the PNG data."""
     panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     with mpl.rc_context(STYLE):
@@ -53,7 +54,7 @@ def draw(timeline: Timeline) -> bytes:
 def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
     for label in lanes.labels:
         at, until = label.event["at"], label.event["until"]
-        colour = chart.colour(label.event["kind"])  # its edge shows what lasts for a moment
+        colour = chart.colour(label.event["kind"])  # the outline keeps very short events visible
         axes.barh(label.lane, until - at, 0.8, at, color=colour, edgecolor=colour, alpha=0.45)
         side, text = "right" if label.is_before else "left", f" {label.event['text']} "
         axes.text(label.text_at, label.lane, text, va="center", ha=side, fontsize=9)
@@ -79,6 +80,15 @@ def _events(axes: Any, timeline: Timeline, lanes: chart.Lanes) -> None:
         axes.legend(legend.values(), legend, frameon=False, **position)
 
 
+def _log_ticks(low: float, high: float) -> Locator:
+    """Choose ticks for a logarithmic axis, far enough apart that their labels fit in a panel."""
+    if high / low < 6:  # the scale is nearly linear, and may not include a power of ten
+        return MaxNLocator(3, steps=[1, 2, 5, 10])
+    if high / low < 30:
+        return LogLocator(subs=(1, 2, 5), numticks=6)
+    return LogLocator(subs=(1, 3) if high / low < 300 else (1,), numticks=6)
+
+
 def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
     for colour, at, until in chart.bands(timeline):
         axes.axvspan(at, until, color=colour, alpha=0.13, linewidth=0)
@@ -97,7 +107,8 @@ def _panel(axes: Any, panel: chart.Panel, timeline: Timeline) -> None:
             )
     if panel.logarithmic:
         axes.set_yscale("log")
-        axes.yaxis.set_minor_formatter(LogFormatter())
+        axes.yaxis.set_major_locator(_log_ticks(*axes.get_ylim()))
+        axes.yaxis.set_minor_formatter(NullFormatter())
     else:
         axes.set_ylim(0, 1.05 * axes.get_ylim()[1])
     axes.yaxis.set_major_formatter(lambda value, _: f"{value:,.10g}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -64,11 +65,26 @@ def test_the_page(
     """
     poll(lambda: browser.execute_script(drawn) == lines + lasting, 60)
     text = browser.find_element("tag name", "body").text
-    for shown in (stream.title, "no packets from h1, h2", "latency, ms", "Redis started", "p99.9"):
+    for shown in (stream.title, "no packets from h1, h2", "latency (ms)", "Redis started", "p99.9"):
         assert shown in text
     asked = "return performance.getEntriesByType('resource').map(entry => entry.name)"
     assert browser.execute_script(asked) == []
     assert browser.get_log("browser") == []
+
+
+def test_latency_labels_on_the_page_do_not_overlap(
+    browser: webdriver.Chrome,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    """By default, plotly labels every digit of an axis that spans about one power of ten."""
+    page = tmp_path / "timeline.html"
+    timeline = Timeline("run", "seconds", 2, ["h1"], {"second": [1, 2], "p99_ms": [11, 95]}, [])
+    page.write_text(html.draw(timeline))
+    browser.get(page.as_uri())
+    poll(lambda: len(browser.find_elements("css selector", ".y2tick")) >= 2, 60)
+    boxes = [label.rect for label in browser.find_elements("css selector", ".y2tick")]
+    boxes.sort(key=lambda box: box["y"])
+    assert all(upper["y"] + upper["height"] <= lower["y"] for upper, lower in pairwise(boxes))
 
 
 def test_a_run_of_which_nothing_is_known(stream: Timeline) -> None:

@@ -1,0 +1,46 @@
+"""The labels on a timeline's logarithmic latency axis."""
+
+from __future__ import annotations
+
+from itertools import combinations
+from typing import Any
+
+import pytest
+from matplotlib.figure import Figure
+
+from faultline.observe.timeline import png
+from faultline.observe.timeline.reading import Timeline
+
+
+@pytest.mark.parametrize(
+    ("low", "high"),
+    [
+        (7, 7),
+        (31, 34),
+        (0.3, 0.9),
+        (4, 16),
+        (11, 95),
+        (2, 70),
+        (15, 600),
+        (2, 2000),
+        (0.01, 600_000),
+    ],
+)
+def test_labels_do_not_overlap(low: float, high: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any range of latencies gets at least two labels, with space between them."""
+    boxes = []
+    save = Figure.savefig
+
+    def save_and_measure(figure: Any, file: Any) -> None:
+        save(figure, file)
+        bottom, top = figure.axes[-1].get_ylim()
+        for label in figure.axes[-1].get_yticklabels(which="both"):
+            if label.get_text() and bottom <= label.get_position()[1] <= top:
+                boxes.append(label.get_window_extent())
+
+    monkeypatch.setattr(Figure, "savefig", save_and_measure)
+    # Draw other panels too, because a single panel would be taller than usual.
+    columns: Any = {name: [1, 2] for name in ("second", "out", "workers", "bytes", "lag")}
+    png.draw(Timeline("run", "seconds", 2, ["h1"], columns | {"p99_ms": [low, high]}, []))
+    assert len(boxes) >= 2
+    assert not any(a.overlaps(b) for a, b in combinations(boxes, 2))
