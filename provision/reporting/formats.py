@@ -86,6 +86,8 @@ def short_digest(digest: str) -> str:
 
 def printable(word: str) -> str:
     """Prepare a word for display: truncate it if it is long, and escape control characters."""
+    if not word:
+        return EMPTY_WORD
     text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
     text = text if text.isprintable() else repr(text)[1:-1]
     # Escape unencodable characters now. Standard output would do it after the columns are aligned.

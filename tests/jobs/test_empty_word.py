@@ -1,0 +1,43 @@
+"""The empty word, which tweets-csv finds between two spaces, is visible in every report."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from faultline.counts import each_replica
+from faultline.counts.verify import verdict_lines
+from faultline.counts.words import absence_lines
+from faultline.jobs.progress.word_table import window_table, word_table
+
+WORDS = [("", 7), ("the", 3)]
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        word_table(WORDS),
+        window_table([{"from": 0, "to": 1, "inputs": 1, "late": 0, "words": WORDS}]),
+        "\n".join(each_replica.lines({"h1": {"applied": 1, "words": WORDS}})),
+    ],
+    ids=["top", "windows", "each replica"],
+)
+def test_tables_label_the_empty_word(table: object, capsys: pytest.CaptureFixture[str]) -> None:
+    Console(width=80).print(table)
+    assert capsys.readouterr().out.count("(empty word)") == 1
+
+
+def test_messages_label_the_empty_word() -> None:
+    counts: Any = {"words": [("", 0)], "complete": True}
+    assert "(empty word)" in absence_lines(counts)[0]
+    verdict: Any = {
+        "verdict": "invalid",
+        "job": "tweets",
+        "reason": "",
+        "without": [],
+        "replicas": {"h1": {"different": 1}},
+        "differences": [["h1", "merged", "", 7, 6]],
+    }
+    assert "(empty word)" in verdict_lines(verdict, 1.0)[1]
