@@ -1,8 +1,8 @@
-"""Verify a job: recount its inputs, and compare every word on every replica.
+"""Verify a job by recounting its input and comparing every word on every replica.
 
-The recount runs on hosts that have the files, the comparison on each replica's host; only the
-recounted words travel. The verdict is "valid" (equal), "invalid" (a word differs) or "unknown" (the
-comparison was not possible; the reason says why). Only "valid" passes.
+The recount runs on the hosts that have the files, and the comparison runs on each replica's host,
+so only the recounted words cross the network. The verdict is "valid" if all counts match, "invalid"
+if any count differs, or "unknown" if the comparison was not possible. Only "valid" passes.
 """
 
 from __future__ import annotations
@@ -36,17 +36,18 @@ from wc.core.records import HostState
 from wc.jobs.spec import JobSpec
 from wc.verify import word_table
 
-#: Seconds that replicas have to converge and to publish, and seconds between two polls.
+#: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
 CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
 
 
 class Verdict(TypedDict, total=False):
-    """A verdict (history/verdict.py) as JSON. Its evidence is the comparison.
+    """The result of verifying a job, in JSON form (see history/verdict.py).
 
-    ``reason`` says what could not be compared. ``replicas`` has each one's numbers of compared
-    words, and ``differences`` lists [replica, form, word, expected, found].
+    ``reason`` explains what could not be compared. ``replicas`` gives the number of words compared
+    on each replica. ``differences`` is a list of [replica, form, word, expected, found].
 
-    A map-reduce job has the ``output``, its number of ``parts``, and the parts that differ.
+    For a map-reduce job, ``output`` is the output path, ``parts`` is the number of output files,
+    and ``differences`` lists the files that differ.
     """
 
     verdict: Required[str]
@@ -62,8 +63,11 @@ class Verdict(TypedDict, total=False):
 
 
 class _Recount(NamedTuple):
-    """All words as a table (wc/verify/word_table.py), or a file of it that all hosts can read; the
-    number of words, and the sum of their counts."""
+    """The result of a recount, with the numbers of distinct words and total tokens.
+
+    ``table`` contains the counts in the format of wc/verify/word_table.py, either as bytes or as a
+    file that all hosts can read.
+    """
 
     table: bytes | HostFile
     words: int
@@ -77,10 +81,10 @@ def verify(
     report: Callable[[str], None],
     without: Sequence[str] = (),
 ) -> Verdict:
-    """Verify a job. Raises JobError.
+    """Verify a job and return the verdict. Raises JobError.
 
-    ``without`` names hosts that are gone for good: others recount their files. ``report`` is called
-    with the current step and its progress, in words.
+    ``without`` lists hosts that are permanently lost. Another host recounts their files. ``report``
+    is called with progress messages.
     """
     spec = require(cluster, name)
     answer: Verdict = {
@@ -131,8 +135,10 @@ def verify(
 
 
 def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
-    """Return why the input, not the replicas, may be the reason of differences that all replicas
-    have; else ""."""
+    """Return an explanation if input files may have been replaced, or an empty string.
+
+    When every replica disagrees with the recount, the input may be at fault rather than the counts.
+    """
     try:
         paths = revisions.maybe_replaced(cluster, spec)
     except (HostError, JobError):
@@ -148,14 +154,14 @@ def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
 
 
 class _RecountProgress:
-    """Reports how many bytes are recounted so far, over all origins."""
+    """Reports the total number of bytes recounted so far."""
 
     def __init__(
         self, replies: dict[str, HostState], origins: Sequence[str], report: Callable[[str], None]
     ) -> None:
         jobs = (replies[origin]["job"] for origin in origins if origin in replies)
         outcomes = [outcome for job in jobs if job and (outcome := job.get("outcome"))]
-        # Without an answer from every origin the total is unknown.
+        # The total is only known if every origin has responded.
         has_total = len(outcomes) == len(origins)
         self._of = (
             f" of {format_size(sum(outcome['bytes'] for outcome in outcomes))}" if has_total else ""
@@ -170,10 +176,13 @@ class _RecountProgress:
 
 
 def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
-    """Return True if all is counted and replicas catch up, as after a Redis came back empty, or
-    if a stream counts its last files."""
+    """Return True if the job is about to finish, so it is worth waiting before verifying.
+
+    This is the case while replicas catch up (for example, after Redis restarts empty) and while a
+    stream counts its last files.
+    """
     job = job_state(name, replies)
-    if job is None:  # every Redis has lost it, and the drivers are about to register it again
+    if job is None:  # every Redis lost the job, and the drivers are about to register it again
         return all(reply["reachable"] for reply in replies.values())
     if job.silent or job.ended or job.needs_repair:
         return False
@@ -181,7 +190,7 @@ def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
 
 
 def _unfinished(name: str, replies: dict[str, HostState]) -> str:
-    """Return why the job cannot be verified yet; '' if it can."""
+    """Return the reason the job cannot be verified yet, or an empty string if it is ready."""
     job = job_state(name, replies)
     if job is None:
         return reasons({host: r.get("error", "Job not found.") for host, r in replies.items()})
@@ -209,11 +218,15 @@ def _recount_job(
     hosts: Sequence[Host],
     files: ExitStack,
 ) -> _Recount:
-    """Recount a job. Hosts on this machine have the same files and cores, so the first counts for
-    all: each further process would keep most words once more. Raises HostError."""
+    """Recount a job's input. Raises HostError.
+
+    Local hosts share the same files and cores, so the first host does the whole recount. Each extra
+    process would hold another copy of most words in memory.
+    """
     if cluster.inventory.cluster.connection in LOCAL:
         table = files.enter_context(host_file(cluster, hosts[0], "recount"))
-        # An old host or a missing manifest needs the slow way, which also reports real errors.
+        # This fails on an outdated host or if a manifest is missing. Fall back to the slower method
+        # below, which also reports real errors.
         with suppress(HostError):
             options = ["--out", table.path, "--sum", *spec.origins]
             answer = _run_recount(cluster, spec, hosts[0], options, partial(report, ""))
@@ -228,8 +241,8 @@ def recount(
     report: Callable[[str, int], None],
     hosts: Sequence[Host],
 ) -> Counter[str]:
-    """Count the words of a job's inputs, on these hosts. Raises HostError."""
-    # Each origin recounts its own files; the first host recounts those of all other origins.
+    """Count the words in a job's input on the given hosts. Raises HostError."""
+    # Each origin recounts its own files. The first host covers any origin that is not in `hosts`.
     names = {host.name for host in hosts}
     shares = {
         origin: cluster.inventory.host(origin) if origin in names else hosts[0]
@@ -265,7 +278,7 @@ def _run_recount(
 def _compare_table(
     cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
-    """Do what `compare` does, with a table. Hosts of an earlier version get one JSON object."""
+    """Compare each replica with a word table, falling back to JSON for older hosts."""
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
     outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
     if earlier := [host for host in hosts if host.name in outdated]:
@@ -278,11 +291,11 @@ def _compare_table(
 def compare(
     cluster: JobHosts, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
-    """Compare each replica with `expected`. Return {"merged", "published", "different",
-    "differences"} for each.
+    """Compare each replica's counts with ``expected``.
 
-    The first three are numbers of words; merged is None if the job has no deltas. At most `limit`
-    differences are listed.
+    In each replica's result, "merged" and "published" are the numbers of words compared, and
+    "different" is the number of mismatches. "merged" is None if the job has no deltas.
+    "differences" lists up to ``limit`` mismatches.
     """
     content = json.dumps(expected).encode()
     return _run_compare(cluster, spec, content, ["--limit", str(limit)], hosts)
@@ -295,7 +308,7 @@ def _run_compare(
     options: list[str],
     hosts: Sequence[Host],
 ) -> dict[str, Answer | HostError]:
-    # Each comparison holds a replica's words, so hosts on this machine take turns.
+    # Each comparison loads a whole replica into memory, so limit how many run on one machine.
     is_local = cluster.inventory.cluster.connection in LOCAL
     turn = Semaphore(1 + (os.cpu_count() or 1) if is_local else len(hosts))
 

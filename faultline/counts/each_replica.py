@@ -1,4 +1,4 @@
-"""The counts of words on each replica by itself, for `top` and `count`."""
+"""Read word counts from each replica separately, for `top` and `count`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[
 def count(
     cluster: JobHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
 ) -> dict[str, Answer]:
-    """Return {"applied", "words"} or {"error"} by replica."""
+    """Look up words on each replica. Each result has either "applied" and "words", or "error"."""
     text = json.dumps(words)
     answers = cluster.on_all(lambda h: cluster.ask(h, "count", "--job", job, stdin=text), hosts)
     return {
@@ -36,7 +36,7 @@ def count(
 
 
 def lines(replicas: Mapping[str, Answer]) -> list[str]:
-    """Return a table with a column for each replica that answers, and the others' errors."""
+    """Format a table with one column per reachable replica, followed by any errors."""
     counts = {name: dict(one["words"]) for name, one in replicas.items() if "words" in one}
     rows = [[*counts, ""], [*(f"{replicas[name]['applied']:,}" for name in counts), "(splits)"]]
     for word in next(iter(counts.values()), ()):

@@ -1,4 +1,4 @@
-"""Verify a job, keep the verdict with its run, and describe it."""
+"""Verify a job, save the verdict with the recorded run, and format it for display."""
 
 from __future__ import annotations
 
@@ -27,16 +27,17 @@ def verify(
         report("recounting the input")
         answer = verifying.verify(cluster, job, limit, report, without)
         if sample.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
-            with suppress(CommandError):  # nobody follows a sample, so it has no run yet
+            # sample jobs run in the background, so no run is recorded yet
+            with suppress(CommandError):
                 recording.record_now(cluster, finding.require(cluster, answer["job"]))
-    recording.note_verdict(inventory, answer["job"], answer, listener)
+    recording.save_verdict(inventory, answer["job"], answer, listener)
     seconds = time.monotonic() - started
     lines = [_output_line(answer)] if "parts" in answer else verdict_lines(answer, seconds)
     return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines)
 
 
 def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
-    """Describe a verdict, in a few lines."""
+    """Format the verdict for a word count job."""
     job = answer["job"]
     if answer["verdict"] == "unknown":
         return [f"unknown: {job} could not be verified. {answer['reason']}"]
@@ -72,7 +73,7 @@ def verdict_lines(answer: Verdict, seconds: float) -> list[str]:
 
 
 def _output_line(answer: Verdict) -> str:
-    """Describe the verdict on a map-reduce job."""
+    """Format the verdict for a map-reduce job."""
     if answer["reason"]:
         return f"{answer['verdict']}: {answer['job']} could not be verified. {answer['reason']}"
     verdict = f"{answer['verdict']}: {answer['job']}: {answer['output']}"

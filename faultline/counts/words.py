@@ -1,4 +1,4 @@
-"""Read the words of a job: the most frequent ones, or given ones."""
+"""Read a job's most frequent words, or look up specific words."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ from wc.core.records import Words
 
 
 class Counts(Words):
-    """The words of one replica, with the state of the whole job (jobs/state/job_state.py).
+    """Word counts from one replica, plus the job's overall state (see jobs/state/job_state.py).
 
-    ``replicas``: {"applied", "words"} or {"error"} of each, if several were asked.
+    If several replicas were queried, ``replicas`` maps each name to {"applied", "words"} or
+    {"error"}.
     """
 
     state: str
@@ -35,8 +36,10 @@ class Counts(Words):
 def top(
     inventory: Inventory, job: str, limit: int, hosts: Sequence[Host], *, each: bool, repair: bool
 ) -> Result[Counts]:
-    """Return the most frequent words of the first of ``hosts`` that answers, and those of ``each``
-    side by side. A limit of 0 means all."""
+    """Return the most frequent words from the first host that responds.
+
+    If ``each`` is true, show every host's counts side by side. A limit of 0 returns all words.
+    """
     with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
         options = ["--repair"] if repair else []
@@ -51,7 +54,7 @@ def top(
 def count(
     inventory: Inventory, job: str, words: Sequence[str], hosts: Sequence[Host], *, each: bool
 ) -> Result[Counts]:
-    """Return the counts of words, as `top` does."""
+    """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
     with JobHosts(inventory) as cluster:
         name, state = _state(cluster, job)
         text = json.dumps(words)
@@ -63,15 +66,15 @@ def count(
 
 
 def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
-    """Return the name of the named or latest job, and the state of the whole job.
+    """Return the name and overall state of a job, defaulting to the latest job.
 
-    Call it before asking a replica for words, so that the words are never older than the state.
-    Raises JobError, HostError.
+    Call this before reading counts from a replica, so that the counts are never older than the
+    state. Raises JobError or HostError.
     """
     answers = ask(cluster, job)
     name = job or latest(answers.values())
     if any(a["job"] is None or a["job"]["name"] != name for a in answers.values()):
-        # Some replica lacks the job, because it was deleted, is new, or does not exist.
+        # The job is missing from at least one replica. It is new, deleted or nonexistent.
         from faultline.jobs.state import finding  # noqa: PLC0415 - slow, and seldom needed
 
         name = finding.require(cluster, job).name
@@ -104,7 +107,7 @@ def _text(answer: Counts) -> Iterator[object]:
 
 
 def title(answer: Counts) -> Iterator[str]:
-    """Yield the state of the job, and what it waits for."""
+    """Yield header lines that show the job's state and what it is waiting for."""
     total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
     state = answer.get("headline", answer["state"])
     if "replicas" in answer:
@@ -118,7 +121,7 @@ def title(answer: Counts) -> Iterator[str]:
 
 
 def absence_lines(answer: Words) -> list[str]:
-    """Explain counts of zero, and suggest lower case if all words of the job are in lower case."""
+    """Explain zero counts, and suggest lowercase spellings if the job lowercases its words."""
     absent = [word for word, count in answer["words"] if not count]
     if not absent:
         return []

@@ -1,4 +1,4 @@
-"""List the jobs, and delete some."""
+"""List and delete jobs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ class Jobs(TypedDict):
 
 
 class Deleted(TypedDict):
-    """``jobs``: those that were chosen. ``later``: {host: why it deletes them when it returns}."""
+    """The result of deleting jobs.
+
+    ``jobs`` lists the selected jobs, even in a dry run. ``later`` maps hosts that could not delete
+    them yet to the reason. These hosts delete the jobs when they recover.
+    """
 
     deleted: list[str]
     jobs: list[str]
@@ -44,7 +48,7 @@ def _text(listing: job_list.Listing) -> Iterator[object]:
 
 
 def _table(listing: job_list.Listing) -> object:
-    # Programs need no tables, and rich takes long to import.
+    # rich is slow to import, and only text output needs it.
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
 
@@ -69,13 +73,17 @@ def _table(listing: job_list.Listing) -> object:
 def delete_job(
     inventory: Inventory, job: str, *, running: bool = False, dry_run: bool = False
 ) -> Result[Deleted]:
-    """Delete a job that is ``running``, or else one that has ended. Raises JobError."""
-    from faultline.jobs.state import finding  # noqa: PLC0415 - slow, and the list does without
+    """Delete a finished job, or cancel an unfinished job if ``running`` is true.
+
+    Raises JobError if the job does not exist or is in the wrong state.
+    """
+    from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
 
     with JobHosts(inventory) as cluster:
         name = (spec := finding.require(cluster, job)).name
         listing = job_list.ask(cluster)
-        listing.origins.setdefault(name, list(spec.origins))  # no replica lists a job that starts
+        # a job that is still starting is not listed yet
+        listing.origins.setdefault(name, list(spec.origins))
         job_list.require_state(listing, name, running=running)
         done = "canceled and deleted" if running else "deleted"
         return _delete(cluster, listing, [name], "" if dry_run else done)
@@ -93,7 +101,7 @@ def delete_old(
 def _delete(
     cluster: JobHosts, listing: job_list.Listing, names: list[str], done: str
 ) -> Result[Deleted]:
-    """``done`` says what was done; "" in a dry run."""
+    """Delete the named jobs. ``done`` is the verb to report, or an empty string for a dry run."""
     later = job_list.delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
     lines = [f"{done or 'would delete'} {jobs}"]

@@ -1,4 +1,4 @@
-"""Allowed values of the job commands' options."""
+"""Allowed values for job command options."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ ENCODING_ERRORS = one_of("strict", "replace")
 COMMIT = one_of("delta", "fcall", "pipeline", "per-word")
 REPAIR = one_of("auto", "manual")
 SPLIT_SIZE = size().or_word("auto", "auto")
-#: Default maximum of published words.
+#: The default limit on the number of published words.
 FIRST_WORDS = 100_000
-#: Number of the most frequent words that are published; 0 means all.
+#: How many of the most frequent words to publish, or 0 for all.
 PUBLISH = count(1).or_word("all", 0).or_word("auto", FIRST_WORDS)
 #: Number of rows to show.
 ROWS = count()
-#: Stands for all words: more than there can be.
-EVERY_WORD = 1 << 62
+#: A limit so large that it includes every word.
+ALL_WORDS = 1 << 62
 #: Number of words that `start-job` shows at the end.
-WORDS = count().or_word("all", EVERY_WORD)
+WORDS = count().or_word("all", ALL_WORDS)
 #: Age of a job in seconds.
 AGE = duration(0)
-#: Seconds between two updates of `status --watch`.
+#: The refresh interval for `status --watch`, in seconds.
 EVERY = duration(0.01, 86400)

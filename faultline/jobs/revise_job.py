@@ -1,4 +1,4 @@
-"""Change a job that exists: count changed files, retract some, or retry dead splits."""
+"""Update an existing job by recounting files, retracting files or retrying failed splits."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def revise(
         if not wait:
             return Result(answer)
         with listener.live(progress_bar.reporter) as report:
-            to_end = partial(follow, cluster, spec, report, anew=False)
+            to_end = partial(follow, cluster, spec, report, is_new=False)
             progress, words = final_words(cluster, spec.name, to_end, top, listener)
         answer |= ended(progress, words)
         listener.say(f"job {spec.name}: {'up to date' if progress.complete else 'incomplete'}")
@@ -60,7 +60,7 @@ def revise(
 
 
 def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
-    """Try a job's dead splits again. Raises HostError if some host or replica does not answer."""
+    """Retry a job's failed splits. Raises HostError if any host or replica is unreachable."""
     with JobHosts(inventory) as cluster:
         spec = finding.require(cluster, job)
         name, hosts = spec.name, finding.all_origins(cluster, spec)

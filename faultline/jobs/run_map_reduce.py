@@ -1,4 +1,4 @@
-"""Run a map-reduce app: on the cluster's workers, or by another engine on this machine."""
+"""Run a map-reduce app, either on the cluster's workers or with a local engine."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from provision.reporting.exit_codes import Detached, UsageError
 from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener, Result
 
-if TYPE_CHECKING:  # slow to import, and other engines do without
+if TYPE_CHECKING:  # slow to import, and only the cluster engine needs it
     from faultline.jobs.mapreduce.request import MapReduceRequest
 
 
 class Output(TypedDict, total=False):
-    """The ``output``, the numbers of tasks, and the figures of wc/mapreduce/summary.py."""
+    """A map-reduce job's output path, task counts and statistics (see wc/mapreduce/summary.py)."""
 
     job: str
     output: str
@@ -39,7 +39,7 @@ class Output(TypedDict, total=False):
 
 
 def app_file(typed: str) -> str:
-    """Return the path of an app: a file, or a bundled app by its name. Raises UsageError."""
+    """Resolve --app, which is either a file or the name of a bundled app. Raises UsageError."""
     bundled = {path.stem: str(path) for path in sorted((DATA / "apps").glob("*.py"))}
     if os.path.exists(typed):
         return typed
@@ -52,16 +52,19 @@ def app_file(typed: str) -> str:
 
 
 def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Output]:
-    """Run `python -m wc.mapreduce`: the processes of engines import their main module again."""
+    """Run an app locally with `python -m wc.mapreduce`.
+
+    This needs a subprocess, because the engines' worker processes re-import the main module.
+    """
     words = [] if listener.is_person else ["--json"]
-    stdin = None  # an app's debugger keeps the terminal
+    stdin = None  # inherit the terminal, so that the app can use a debugger
     if not fits_argument("\n".join(options["input"])):
         stdin, options = json.dumps(options["input"]), {**options, "input": None}
         words.append("--stdin")
     for name, value in options.items():
         for item in value if isinstance(value, list) else [value]:
             words += [] if item is None else [f"--{name.replace('_', '-')}={item}"]
-    # A checkout is not installed, and fab also runs in its subfolders.
+    # Set PYTHONPATH, because fab may be running from a subdirectory of an uninstalled checkout.
     paths = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(PACKAGES))))
     done = subprocess.run(
         [sys.executable, "-m", "wc.mapreduce", *words],

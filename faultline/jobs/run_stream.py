@@ -1,4 +1,4 @@
-"""Start a stream and follow it, end it, and read its windows."""
+"""Start, follow and stop streams, and read their windows."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ from wc.jobs.spec import JobSpec
 
 
 class StreamResult(summary.StreamFigures, total=False):
-    """A stream that has only begun has ``job``; `--rate max` has ``rate`` and ``trials``."""
+    """The result of `fab stream`.
+
+    Only ``job`` is set if the command did not wait. `--rate max` returns ``rate`` and ``trials``.
+    """
 
     job: str
     words: list[tuple[str, int]]
@@ -43,7 +46,10 @@ class EndedStream(TypedDict):
 
 
 class Windows(TypedDict):
-    """``windows``: those of wc/stream/windows.py. ``silent``: {host: reason}."""
+    """A stream's windows (see wc/stream/windows.py).
+
+    ``silent`` maps each unreachable host to its error.
+    """
 
     job: str
     windows: list[dict[str, Any]]
@@ -53,7 +59,7 @@ class Windows(TypedDict):
 def stream(
     inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[StreamResult]:
-    """Start a stream, and follow it to its end."""
+    """Start a stream and, if ``wait`` is true, follow it until it finishes."""
     with JobHosts(inventory) as cluster:
         spec = starting.start(cluster, request, listener.say)
         action = "started"
@@ -99,7 +105,7 @@ def highest_rate(
 
 
 def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
-    """The first Ctrl-C ends the stream; the second raises Interrupted."""
+    """Follow a stream. The first Ctrl-C stops sending, and the second raises Interrupted."""
 
     def to_the_end() -> Progress:
         with listener.live(partial(view.reporter, cluster, spec)) as report:
@@ -133,8 +139,11 @@ def end_stream(inventory: Inventory, job: str) -> Result[EndedStream]:
 
 
 def _end(cluster: JobHosts, spec: JobSpec) -> bool:
-    """End a stream. Returns False if it had ended before. Raises JobError if it is none, or if a
-    host does not answer and so goes on."""
+    """Stop a stream. Returns False if it had already ended.
+
+    Raises JobError if the job is not a stream, or if a host is unreachable and may still be
+    sending.
+    """
     name = spec.name
     if not spec.stream:
         raise JobError(
@@ -151,8 +160,10 @@ def _end(cluster: JobHosts, spec: JobSpec) -> bool:
 
 
 def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
-    """Return the windows of all replicas, as one that was cut off may lack some. Raises HostError
-    if none answers."""
+    """Return a stream's windows. Raises HostError if no replica responds.
+
+    Windows are merged from all replicas, because a partitioned replica may be missing some.
+    """
     with JobHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
         words = ("windows", "--job", name)
@@ -165,7 +176,7 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
 
 
 def _window_text(answer: Windows) -> Iterator[object]:
-    from faultline.jobs.progress.word_table import window_table  # noqa: PLC0415 - programs need no tables
+    from faultline.jobs.progress.word_table import window_table  # noqa: PLC0415 - slow to import
 
     none = (
         f"Job {answer['job']} has no windows yet. To record windows, start the stream with an "

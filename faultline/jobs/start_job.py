@@ -1,4 +1,4 @@
-"""Start a job or attach to it, and follow it to its end."""
+"""Start or attach to a job, and follow it until it finishes."""
 
 from __future__ import annotations
 
@@ -32,10 +32,13 @@ from wc.jobs.spec import JobSpec
 
 
 class JobResult(Figures, total=False):
-    """A job that has only begun has ``job``, and ``attached``: it existed before.
+    """The result of starting a job. Counts and statistics are only set after waiting for it.
 
-    ``files``: the numbers of those that have changed since, or None if a host does not answer.
-    ``warning``: why the counts may be wrong. ``run``: the folder of its record.
+    - ``attached``: True if the job already existed.
+    - ``files``: how many files have changed since they were counted, or None if a host is
+      unreachable.
+    - ``warning``: why the counts may be wrong.
+    - ``run``: the directory in which the run was recorded.
     """
 
     job: str
@@ -57,7 +60,7 @@ class JobResult(Figures, total=False):
 def start_sample(
     inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[JobResult]:
-    """Start a sample job, or attach to the one that runs."""
+    """Start a sample job, or attach to it if one is already running."""
     with JobHosts(inventory) as cluster:
         if not (name := sample.running(cluster)):
             spec = sample.start(cluster, request)
@@ -74,7 +77,10 @@ def start_job(
     wait: bool,
     anew: bool = False,
 ) -> Result[JobResult]:
-    """Return the job's figures and its ``top`` words. ``anew`` deletes an ended job of its name."""
+    """Run a job and return its statistics and most frequent words.
+
+    If ``anew`` is true, a finished job with the same name is deleted first.
+    """
     begun: list[str] = []
     with JobHosts(inventory) as cluster:
         delete = partial(_delete_ended, cluster, listener) if anew else None
@@ -87,12 +93,12 @@ def start_job(
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
-            # Import what the end needs while the hosts already work.
+            # Import the reporting modules in the background while the hosts are working.
             for name in ("recording", "word_table"):
                 module = f"faultline.jobs.progress.{name}"
                 Thread(target=import_module, args=(module,), daemon=True).start()
             with listener.live(progress_bar.reporter) as report:
-                to_end = partial(follow, cluster, job.spec, report, anew=not job.attached)
+                to_end = partial(follow, cluster, job.spec, report, is_new=not job.attached)
                 progress, found = final_words(cluster, job.name, to_end, top, listener)
         except KeyboardInterrupt:
             if not begun:  # nothing has started on any host
@@ -125,17 +131,17 @@ def start_job(
 def final_words(
     cluster: JobHosts, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
 ) -> tuple[Progress, Words]:
-    """Follow a job to its end, and return its most frequent words.
+    """Follow a job until it finishes, and return its progress and most frequent words.
 
-    A kill or a power cut may set a Redis back after the end, and its driver needs a moment to
-    notice. So the job is followed again until the words are those of an outcome.
+    A crash or power cut can roll Redis back after the job has finished, and the driver takes a
+    moment to notice. This function therefore retries until the words match a reported outcome.
     """
     warned = False
     while True:
         progress = follow_to_end()
         words = first_words(cluster, job, top, progress.outcomes)
         states = {outcome["state"] for outcome in progress.outcomes.values()}
-        if not states or words.get("digest") in (None, *states):  # an earlier version sends none
+        if not states or words.get("digest") in (None, *states):  # older hosts send no digest
             return progress, words
         if not warned:
             listener.warn(f"job {job}: waiting for {words['host']} to republish the results")
@@ -144,13 +150,13 @@ def final_words(
 
 
 def ended(progress: Progress, words: Words) -> JobResult:
-    """Return the result of a job that has ended."""
+    """Build the result for a finished job."""
     found = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
     return found | {"host": words["host"], "complete": progress.complete}
 
 
 def incomplete(job: str, progress: Progress) -> str:
-    """Return why a job that has ended is incomplete; "" if it is complete."""
+    """Return the reason a finished job is incomplete, or an empty string if it is complete."""
     if progress.complete:
         return ""
     errors = {
@@ -172,7 +178,7 @@ def warning(spec: JobSpec, listener: Listener) -> JobResult:
 
 
 def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
-    """Delete a job that has ended. Raises JobError, HostError."""
+    """Delete a finished job. Raises JobError or HostError."""
     listing = job_list.ask(cluster)
     job_list.require_state(listing, name, running=False)
     later = job_list.delete(cluster, listing, [name])
@@ -188,9 +194,9 @@ def _outdated(
     answer: JobResult,
     listener: Listener,
 ) -> str:
-    """Compare an existing job's files with those on disk, and add the changes to the answer.
+    """Check whether an existing job's files have changed, and add the changes to ``answer``.
 
-    Return a description if some are certain, else "".
+    Returns a failure message if any file has definitely changed, or an empty string.
     """
     if not job.attached or not request.input:
         return ""

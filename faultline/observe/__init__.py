@@ -1,1 +1,1 @@
-"""Show what a cluster does: `status`, `logs`, `runs` and `timeline`. Runs on the controller."""
+"""Observe a cluster with `status`, `logs`, `runs` and `timeline`. Runs on the controller."""

@@ -23,7 +23,7 @@ class Log(TypedDict):
 
 
 def of_program(inventory: Inventory, host: Host, program: str, count: int) -> Result[Log]:
-    """Return the last lines."""
+    """Return the last ``count`` lines of a program's log."""
     with connect(inventory, host) as connector:
         lines = list(_lines(connector, inventory, host, program, count, follow=False))
     return Result(Log(lines=lines), map(Verbatim, lines))
@@ -32,7 +32,7 @@ def of_program(inventory: Inventory, host: Host, program: str, count: int) -> Re
 def follow(
     inventory: Inventory, host: Host, program: str, count: int, listener: Listener
 ) -> Result[Log]:
-    """Show the last lines, and then each new one until Ctrl-C."""
+    """Show the end of a program's log, then follow it until the user presses Ctrl-C."""
     with connect(inventory, host) as connector, suppress(KeyboardInterrupt):
         log = _lines(connector, inventory, host, program, count, follow=True)
         with closing(log), _interrupt_reads():
@@ -43,9 +43,9 @@ def follow(
 
 @contextmanager
 def _interrupt_reads() -> Iterator[None]:
-    """Interrupt reads every second, so that Ctrl-C works while the log is silent.
+    """Interrupt reads every second, so that Ctrl-C works even when the log is idle.
 
-    Python sees a Ctrl-C that comes just before a read begins only when the read ends.
+    If Ctrl-C arrives just before a read starts, Python does not notice it until the read returns.
     """
     signal.signal(signal.SIGALRM, lambda *_: None)
     signal.setitimer(signal.ITIMER_REAL, 1, 1)
@@ -58,7 +58,7 @@ def _interrupt_reads() -> Iterator[None]:
 def of_tasks(
     inventory: Inventory, hosts: Sequence[Host], job: str, count: int, listener: Listener
 ) -> Result[Log]:
-    """Return the last lines of each task."""
+    """Return the last ``count`` lines of output from each of a job's tasks."""
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow
 
     with JobHosts(inventory) as cluster:
@@ -89,9 +89,9 @@ def of_tasks(
 def _lines(
     connector: Connector, inventory: Inventory, host: Host, program: str, count: int, follow: bool
 ) -> Generator[str, None, None]:
-    """Yield the last `count` lines, then with `follow` every new one until the iterator is closed.
+    """Yield the last ``count`` lines of a log. With ``follow``, keep yielding new lines.
 
-    Raises UsageError for a program without a log; the message lists those that have one.
+    Raises UsageError, listing the available logs, if the program has no log.
     """
     folder = f"{inventory.folder(host)}/log"
     files = connector.run(f"ls {quote(folder)} 2>/dev/null", check=False).stdout.split()
@@ -100,5 +100,5 @@ def _lines(
         hint = nearest(program, names) if names else "Run `fab provision` first."
         raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
     path = quote(f"{folder}/{program}.log")
-    # -F: supervisord rotates the log.
+    # Use -F because supervisord rotates the log.
     yield from connector.stream(f"tail -n {count} {'-F' if follow else ''} {path} 2>/dev/null")

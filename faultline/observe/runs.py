@@ -1,4 +1,4 @@
-"""List recorded runs, remove one, or draw it."""
+"""List, delete and draw recorded runs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, TypedDict
 
 from faultline.jobs.state.job_names import is_named
-from faultline.runs.folder import LATEST, LEAVES_RUNS, Run, RunError, RunFolders
+from faultline.runs.folder import LATEST, NO_RUNS_HINT, Run, RunError, RunFolders
 from provision.build.extras import install_command
 from provision.inventory.model import Inventory
 from provision.reporting.formats import format_age, format_duration, format_size
@@ -31,7 +31,7 @@ def runs(inventory: Inventory) -> Result[Runs]:
     folder = RunFolders(inventory.runs.folder)
     with folder.as_owner():
         rows = [_row(run) for run in folder.all()]
-    none = f"There are no runs in {folder.path.absolute()} yet. {LEAVES_RUNS}"
+    none = f"There are no runs in {folder.path.absolute()} yet. {NO_RUNS_HINT}"
     return Result(Runs(runs=rows), _text(rows) if rows else [none])
 
 
@@ -46,13 +46,13 @@ def remove(inventory: Inventory, name: str, listener: Listener, *, yes: bool) ->
 
 def _row(run: Run) -> dict[str, Any]:
     facts = {key: run.facts[key] for key in ("name", "kind", "start", "end", "inputs")}
-    missing = run.facts.get("missing", {})  # a chaos run has none
+    missing = run.facts.get("missing", {})  # not set for chaos runs
     seen = {"verdict": run.verdict, "missing": missing, "unseen": run.unseen}
     return {"run": run.name, **facts, **seen, "size": run.size}
 
 
 def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
-    # Programs need no tables, and rich takes long to import.
+    # rich is slow to import, and only text output needs it.
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
 
@@ -82,7 +82,10 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
 def timeline(
     inventory: Inventory, run: str | None, job: str | None, listener: Listener, *, show: bool
 ) -> Result[Timeline]:
-    """Draw a run, by default the latest one of a job or of all. ``show`` opens it in a browser."""
+    """Draw a run's timeline, and open it in a browser if ``show`` is true.
+
+    The default is the latest run of ``job``, or the latest run overall if no job is given.
+    """
     folder = RunFolders(inventory.runs.folder)
     selected = _run_of(inventory, folder, job) if job else folder.find(run or LATEST)
     if selected.facts["kind"] == "chaos":
@@ -108,7 +111,7 @@ def timeline(
 
 
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
-    """Return the message for a chaos run, with the runs of its jobs if they are still there."""
+    """Explain that a chaos run has no timeline, and suggest its jobs' runs if they still exist."""
     text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
     names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
@@ -118,7 +121,7 @@ def _no_timeline(chaos: Run, folder: RunFolders) -> str:
 
 
 def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
-    """Return the latest run of a job. Record it first if nobody followed it to its end."""
+    """Return a job's latest run, recording it first if there is no complete recording."""
     run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
     if run and run.facts["ended"]:
         return run

@@ -1,4 +1,4 @@
-"""The status of a cluster, once or again and again."""
+"""Show the cluster's status, either once or continuously."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 def status(
     inventory: Inventory, job: str, listener: Listener, *, every: float | None, everything: bool
 ) -> Result[Status]:
-    """Return the status. With ``every``, show it at this interval in seconds until Ctrl-C."""
+    """Return the status. If ``every`` is set, refresh it at that interval until Ctrl-C."""
     with JobHosts(inventory, may_only_run=not job) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow
@@ -30,7 +30,7 @@ def status(
         current = gather(cluster, job)
         if every is None:
             is_short = bool(listener.out and listener.out.isatty()) and not everything
-            failed = " ".join(map(sentence, troubles(current)))
+            failed = " ".join(map(sentence, problems(current)))
             return Result(current, _text(current, is_short), failed)
         screen = listener if listener.is_person else Listener()
         with suppress(KeyboardInterrupt), screen.live(partial(_screen, everything)) as draw:
@@ -43,8 +43,8 @@ def status(
     return Result(current)
 
 
-def troubles(status: Status) -> list[str]:
-    """Return why hosts and replicas do not answer, and why programs are not ready."""
+def problems(status: Status) -> list[str]:
+    """List the errors for unreachable hosts and replicas, and for programs that are not ready."""
     found = []
     for name, host in status["hosts"].items():
         if host["error"] or not (host["processes"] or host["idle"]):
@@ -59,7 +59,7 @@ def troubles(status: Status) -> list[str]:
 
 
 def _text(current: Status, is_short: bool) -> Iterator[RenderableType]:
-    # Programs need no tables, and rich takes long to import.
+    # rich is slow to import, and only text output needs it.
     from rich.console import Console  # noqa: PLC0415
 
     from faultline.observe.status import screen, tables  # noqa: PLC0415
@@ -69,7 +69,7 @@ def _text(current: Status, is_short: bool) -> Iterator[RenderableType]:
 
 @contextmanager
 def _screen(everything: bool, _: TextIO) -> Iterator[Callable[[Status], None]]:
-    """Yield a function that draws a status in place of the last one."""
+    """Yield a function that redraws the status in place."""
     from rich.live import Live  # noqa: PLC0415 - as above
 
     with Live(auto_refresh=False) as live:

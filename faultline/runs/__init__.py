@@ -1,1 +1,1 @@
-"""The folders in which runs are recorded, with their events and samples. Runs on the controller."""
+"""Store recorded runs, including their events and measurements. Runs on the controller."""

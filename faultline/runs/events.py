@@ -1,7 +1,8 @@
-"""The events of a run: faults, and changes in the rows that hosts recorded. Pure functions.
+"""Derive a run's events from its faults and the hosts' measurements.
 
-An event is {"at", "until", "kind", "host", "text"}, with seconds since the epoch; `until` is None
-for a moment. That of a fault also has its "id", and how many inputs were "left" when it began.
+An event is a dict with the keys "at", "until", "kind", "host" and "text". Times are Unix
+timestamps, and "until" is None for instantaneous events. Fault events also have "id" and "left",
+the number of inputs remaining when the fault started.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from provision.reporting.formats import format_checkpoint, plural
 
 Event = dict[str, Any]
 
-#: Hosts record about a row per second: after this many seconds without one, the driver was away.
+#: Hosts record about one row per second. A gap longer than this means that the driver was down.
 SILENCE_SECONDS = 3.0
-#: Replicas differ briefly whenever a split is counted. Longer differences, in seconds, are events.
-APART_SECONDS = 3.0
+#: Replicas differ briefly during every commit. Only differences that last longer than this are
+#: reported.
+DIVERGED_SECONDS = 3.0
 
 
 def event(host: str, kind: str, text: str, at: float, until: float | None = None) -> Event:
@@ -27,8 +29,8 @@ def event(host: str, kind: str, text: str, at: float, until: float | None = None
 
 
 def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
-    """Return the event of a fault, from its history. A fault still active ends with the run."""
-    # A partition is its own target; its text names the hosts.
+    """Convert a recorded fault to an event. A fault that is still active lasts until ``end``."""
+    # A partition has no separate target, and its text already lists the hosts.
     target = "" if fault["target"] == fault["id"] else f"{fault['target']} "
     at, ended = fault["began"], fault["ended"]
     until = None if at == ended else ended or end
@@ -45,7 +47,7 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
 
 
 def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
-    """Return the event of a row of wc/core/repairs.py: on the adopter, or on the mended replica."""
+    """Convert a repair record (wc/core/repairs.py) to an event on the adopting or repaired host."""
     row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
     (text,) = repair_texts([row])
     if action == "adopted":
@@ -54,7 +56,7 @@ def of_repair(host: str, at: float, process: str, action: str, replica: str, spl
 
 
 def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
-    """Yield the events in a host's rows, which are those of `seconds.since`."""
+    """Yield the events found in a host's rows, as returned by `seconds.rows_since`."""
     recorded = rows[1:]
     for before, row in pairwise(recorded):
         if row["at"] - before["at"] > SILENCE_SECONDS:
@@ -63,19 +65,19 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
         yield from _workers(host, before.get("workers", {}), row.get("workers", {}), row["at"])
     yield from _redis(host, recorded)
     for before, row in pairwise(rows):
-        if (taken := _growth(before, row, "stats", "takeovers")) > 0:
+        if (taken := _increase(before, row, "stats", "takeovers")) > 0:
             text = plural(int(taken), "split taken over", "splits taken over")
             yield event(host, "takeover", text, row["at"])
-    for first, last in _spans(rows, lambda before, row: _growth(before, row, "waited") > 0):
-        text = f"sending blocked for {_growth(first, last, 'waited'):.1f} s"
+    for first, last in _spans(rows, lambda before, row: _increase(before, row, "waited") > 0):
+        text = f"sending blocked for {_increase(first, last, 'waited'):.1f} s"
         yield event(host, "backpressure", text, first["at"], last["at"])
 
 
 def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
-    """Yield an event when all digests are equal again after more than APART_SECONDS.
+    """Yield events when the replicas converge after differing for more than DIVERGED_SECONDS.
 
-    ``rows`` maps each host to its rows. While commits go on, hosts record equal digests only by
-    chance: so a digest counts only if it lasts for two rows, or is the last.
+    ``rows`` maps each host to its rows. While commits are in progress, digests only match by
+    chance, so a digest is ignored unless it appears in two consecutive rows or in the last row.
     """
     digests = (
         (row["at"], host, row["replica"]["digest"])
@@ -93,7 +95,7 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         latest[host] = digest
         if len(set(latest.values())) > 1:
             continue
-        were_apart |= together is not None and at - together > APART_SECONDS
+        were_apart |= together is not None and at - together > DIVERGED_SECONDS
         if were_apart and digest in lasting:
             were_apart = False
             yield from (event(name, "alike", "replicas converged", at) for name in latest)
@@ -115,8 +117,8 @@ def _redis(host: str, rows: Sequence[Row]) -> Iterator[Event]:
             yield event(host, "redis-back", "Redis restarted", row["at"])
 
 
-def _growth(before: Row, row: Row, *path: str) -> float:
-    """Return the growth of a counter from one row to a later one."""
+def _increase(before: Row, row: Row, *path: str) -> float:
+    """Return how much a counter increased between two rows."""
     first, last = before, row
     for key in path[:-1]:
         first, last = first.get(key, {}), last.get(key, {})
@@ -124,7 +126,7 @@ def _growth(before: Row, row: Row, *path: str) -> float:
 
 
 def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[tuple[Row, Row]]:
-    """Yield the first and last row of each stretch in which `holds` is true for all neighbours."""
+    """Yield the first and last row of each span where ``holds`` is true for every adjacent pair."""
     first: Row | None = None
     for before, row in pairwise(rows):
         if holds(before, row):

@@ -1,7 +1,7 @@
-"""The folders of runs, `runs/NAME-YYYYMMDD-HHMMSS/`: written, listed, read and removed.
+"""Write, list, read and delete run directories, which are named `runs/NAME-YYYYMMDD-HHMMSS/`.
 
-`run.json` is written last, so a folder that has it is complete. It also marks the folder as a run:
-no other folder is ever removed. `runs/latest` is a link to the run that began last.
+`run.json` is written last, so its presence means that the run is complete. Directories without it
+are never deleted. `runs/latest` is a symlink to the most recently started run.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ from provision.user_files.owner import acting_as_owner
 
 RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
 HISTORY = "history.jsonl"
-LEAVES_RUNS = (
+NO_RUNS_HINT = (
     "Runs are recorded by `fab start-job` and `fab record-history`. To draw a job that ran in the "
     "background, run `fab timeline --job NAME`."
 )
 
 
 class RunError(CommandError):
-    """A run cannot be found, written or removed; the message says why."""
+    """A run could not be found, written or deleted."""
 
     kind = "run"
 
 
 @dataclass(frozen=True)
 class Run:
-    """A run's folder, and the content of its run.json. Read other files within `Runs.as_owner`."""
+    """A run's directory and its parsed run.json. Read other files inside `RunFolders.as_owner`."""
 
     path: Path
     facts: dict[str, Any]
@@ -48,17 +48,17 @@ class Run:
 
     @property
     def verdict(self) -> str:
-        """The verdict of `fab verify`: valid, invalid or unknown; "" without one."""
+        """The verdict ("valid", "invalid" or "unknown"), or an empty string if not verified."""
         return str((_json(self.path / VERDICT) or {}).get("verdict", ""))
 
     @property
     def reason(self) -> str:
-        """The reason of the verdict; "" without one."""
+        """The reason for the verdict, or an empty string."""
         return str((_json(self.path / VERDICT) or {}).get("reason", ""))
 
     @property
     def unseen(self) -> list[str]:
-        """Texts about what the run and its verdict leave out, besides the data of missing hosts."""
+        """Caveats about the run and its verdict, other than missing host data."""
         texts = []
         if not self.facts.get("ended", True):
             texts.append("recorded while still running")
@@ -69,7 +69,7 @@ class Run:
 
     @property
     def size(self) -> int:
-        """The bytes of all files."""
+        """The total size of the run's files, in bytes."""
         return sum(file.stat().st_size for file in self.path.iterdir())
 
 
@@ -78,14 +78,14 @@ def folder_name(name: str, start: float) -> str:
 
 
 class RunFolders:
-    """The runs below a folder. Its methods raise RunError."""
+    """Manages the runs stored in a directory. Methods raise RunError on failure."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     @contextmanager
     def as_owner(self) -> Iterator[None]:
-        """Act as the folder's owner, to read or write in a run's folder."""
+        """Temporarily act as the directory's owner, in order to read or write runs."""
         try:
             with acting_as_owner(self.path):
                 yield
@@ -94,7 +94,7 @@ class RunFolders:
             raise RunError(f"{where}: {error.strerror or error}") from error
 
     def all(self) -> list[Run]:
-        """Return all runs, the latest first."""
+        """Return all runs, newest first."""
         with self.as_owner():
             paths = [path for path in self.path.glob("*") if not path.is_symlink()]
             runs = [Run(path, facts) for path in paths if (facts := _json(path / RUN))]
@@ -102,15 +102,15 @@ class RunFolders:
         return sorted(of_faultline, key=lambda run: float(run.facts["start"]), reverse=True)
 
     def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
-        """Return the latest run whose job name `jobs` accepts."""
+        """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""
         of_cluster = (run for run in self.all() if run.facts["cluster"] == cluster)
         return next((run for run in of_cluster if jobs(run.facts["name"])), None)
 
     def find(self, name: str) -> Run:
-        """Return the run of that name or path; "latest" is the run that began last."""
+        """Find a run by name or path. "latest" selects the most recently started run."""
         runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
         if not runs:
-            raise RunError(f"There are no runs in {self.path.absolute()} yet. {LEAVES_RUNS}")
+            raise RunError(f"There are no runs in {self.path.absolute()} yet. {NO_RUNS_HINT}")
         for run in runs:
             if folder_name in (run.name, LATEST):
                 return run
@@ -118,11 +118,11 @@ class RunFolders:
         raise RunError(f"There is no run {name!r}. {hint}")
 
     def write(self, name: str, files: Mapping[str, str | bytes]) -> Path:
-        """Write files into the run's folder, in this order."""
+        """Write files to a run's directory, in the given order."""
         path = self.path / name
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
-        with self.as_owner():  # an existing folder may have another owner
+        with self.as_owner():  # an existing directory may have a different owner
             path.mkdir(exist_ok=True)
             for file, content in files.items():
                 unfinished = path / f".{file}.{os.getpid()}"
@@ -131,7 +131,7 @@ class RunFolders:
         return path
 
     def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
-        """Write the folder of a run with these files and facts, then `prune`. Return its path."""
+        """Write a new run, prune old runs, and return the new run's path."""
         name = folder_name(facts["name"], facts["start"])
         path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
         self.prune(path, keep)
@@ -144,7 +144,10 @@ class RunFolders:
 
     @contextmanager
     def holding(self, keep: int) -> Iterator[None]:
-        """Prune now, and let no process prune during the block: a command's runs outlast it."""
+        """Prune old runs, then block pruning by any process until the context exits.
+
+        This ensures that the runs recorded by a command still exist when it finishes.
+        """
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
         self.prune(keep=keep)
@@ -153,7 +156,10 @@ class RunFolders:
 
     @contextmanager
     def _lock(self, kind: int) -> Iterator[bool]:
-        """Yield False if another holds the folder. A file system without locks has no holders."""
+        """Lock the directory, yielding False if another process holds the lock.
+
+        On file systems that do not support locking, this always yields True.
+        """
         with self.as_owner():
             folder = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -167,10 +173,10 @@ class RunFolders:
             os.close(folder)
 
     def prune(self, written: Path | None = None, keep: int = 0) -> None:
-        """Remove all but the latest `keep` runs; 0 keeps all. Never remove the run just `written`,
-        an invalid one, or any while a command is `holding` them.
+        """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
 
-        Then link `latest` to the latest of the rest.
+        The run that was just ``written`` and runs with an invalid verdict are always kept. Nothing
+        is deleted if ``keep`` is 0 or while a command is inside `holding`.
         """
         runs = self.all()
         link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
@@ -181,7 +187,7 @@ class RunFolders:
             for run in old:
                 shutil.rmtree(run.path)
             if link.exists() and not link.is_symlink():
-                return  # a file of the user's has this name
+                return  # do not overwrite a user's file
             if remaining:
                 new_link.symlink_to(remaining[0].name)
                 new_link.replace(link)
@@ -190,7 +196,7 @@ class RunFolders:
 
 
 def _json(path: Path) -> dict[str, Any] | None:
-    """Return the JSON object in a file; None if there is no file, or no object in it."""
+    """Read a JSON object from a file. Returns None if the file is missing or malformed."""
     try:
         content = json.loads(path.read_text())
     except (FileNotFoundError, NotADirectoryError, ValueError):

@@ -1,4 +1,4 @@
-"""Judge a history, and keep it as a run with the faults of its time."""
+"""Check a client history, and save it as a run together with the faults that occurred during it."""
 
 from __future__ import annotations
 
@@ -26,16 +26,19 @@ from provision.reporting.result import Listener, Result
 from provision.user_files.text_file import read_text
 
 Row = dict[str, float | None]
-#: An operation that took more seconds is an event, if it is among the SHOWN longest.
+#: Operations slower than LONG_SECONDS appear as events. Only the slowest SHOWN are included.
 LONG_SECONDS, SHOWN = 0.2, 20
-#: A fault that began this many seconds after the last operation belongs to another test.
+#: A fault that starts this long after the last operation is assumed to belong to another test.
 LATER_SECONDS = 60.0
-#: Most rows of samples.csv, and most clients whose lost writes have a lane of their own.
+#: The maximum number of rows in samples.csv, and of per-client lanes for lost writes.
 ROWS, LANES = 3600, 8
 
 
 class Recorded(TypedDict):
-    """``missing``: {host: why its faults are not in the run}."""
+    """A recorded history and its verdict.
+
+    ``missing`` maps each host whose faults could not be read to the error.
+    """
 
     run: str
     missing: dict[str, str]
@@ -48,7 +51,7 @@ class Recorded(TypedDict):
 def record_history(
     inventory: Inventory, file: Path, listener: Listener, logs: Path | None = None
 ) -> Result[Recorded]:
-    """Return the verdict, which fails nothing."""
+    """Check and record a history. The command succeeds regardless of the verdict."""
     operations, texts = _operations(file), _logs(logs) if logs else {}
     start, end = _span(operations)
     with Hosts(inventory) as hosts:
@@ -57,9 +60,9 @@ def record_history(
         )
     missing = {host: str(error) for host, error in failed.items()}
     later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
-    faults = [one for one in later if one["began"] <= end] or later  # else all came too late
+    faults = [one for one in later if one["began"] <= end] or later  # all faults may have been late
     gaps = [f"The fault history could not be read from {format_list(missing)}."] if missing else []
-    names = {host.name for host in inventory.hosts}  # `cluster.clients` calls its own h1, or h1.2
+    names = {host.name for host in inventory.hosts}  # `cluster.clients` uses names like h1 and h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
     verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
@@ -80,9 +83,10 @@ def keep_history(
     logs: Mapping[str, str],
     missing: Mapping[str, str] | None = None,
 ) -> Path:
-    """Write a run with the faults that the verdict knows, and return its folder. Raises RunError.
+    """Save a history with its verdict and faults, and return the run's path. Raises RunError.
 
-    ``logs``: {file name: text}. ``missing``: {host: why its faults are not known}.
+    ``logs`` maps file names to their contents. ``missing`` maps each host whose faults could not be
+    read to the error.
     """
     start, end = _span(operations)
     events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
@@ -117,7 +121,7 @@ def _span(operations: Sequence[Operation]) -> tuple[float, float]:
 
 
 def _logs(folder: Path) -> dict[str, str]:
-    """Read a folder's files that end in .log. Raises UsageError."""
+    """Read all .log files in a directory. Raises UsageError."""
     try:
         files = [path for path in folder.iterdir() if path.suffix == ".log"]
         return {path.name: path.read_text(errors="replace") for path in files}
@@ -126,7 +130,7 @@ def _logs(folder: Path) -> dict[str, str]:
 
 
 def _operations(file: Path) -> list[Operation]:
-    """Read a file. Raises UsageError."""
+    """Read the operations in a history file. Raises UsageError."""
     try:
         operations = read(read_text(file), str(file), strict=True)
     except OSError as error:
@@ -139,10 +143,11 @@ def _operations(file: Path) -> list[Operation]:
 def seconds(
     operations: Sequence[Operation], start: float, end: float, lost: Sequence[Operation] = ()
 ) -> Iterator[Row]:
-    """Yield the rows of samples.csv, which are equally long: about a second, or 1/ROWS of the time.
+    """Yield the rows of samples.csv for a history.
 
-    Each has its end, the rates of operations that ended with and without an answer, the rate of
-    acknowledgements that were ``lost`` later, and the latencies.
+    Rows cover equal intervals of about one second, or longer if there would be more than ROWS. Each
+    row contains its end time, latency percentiles, and the rates of successful operations,
+    unsuccessful operations, and acknowledged writes that were later ``lost``.
     """
     number = min(ROWS, max(1, round(end - start)))
     length = max(0.001, (end - start) / number)
@@ -168,7 +173,7 @@ def seconds(
 
 
 def client_events(operations: Sequence[Operation], witness: Sequence[Operation]) -> list[Event]:
-    """Return an event for each operation that took long, and for those that prove an error."""
+    """Return events for slow operations and for the operations that prove a violation."""
     longest = nlargest(SHOWN, operations, key=lambda one: one.ended - one.began)
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
@@ -181,9 +186,10 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
 
 
 def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
-    """Return an event for each stretch of time in which a client's acknowledged writes were lost.
+    """Return an event for each period in which a client's acknowledged writes were lost.
 
-    ``length`` is that of the history in seconds. More than LANES clients share one lane.
+    ``length`` is the duration of the history in seconds. If more than LANES clients lost writes,
+    they all share one lane.
     """
     is_shared = len({one.process for one in lost}) > LANES
     stretches: dict[str, list[list[Operation]]] = defaultdict(list)

@@ -1,4 +1,4 @@
-"""The data of a run from its hosts: measurements, faults and checkpoints."""
+"""Fetch a run's measurements, faults and checkpoints from the hosts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from faultline.runs.seconds import Row, left, rows_since
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host
 
-#: Seconds after which a host that does not answer is left out.
+#: A host is skipped if it does not respond within this many seconds.
 ANSWER_SECONDS = 10.0
 
 
@@ -31,27 +31,27 @@ class _HostData:
 
 @dataclass(frozen=True)
 class RunData:
-    """The data of a run that began at ``start``, in seconds since the epoch."""
+    """The data that the hosts recorded for a run. ``start`` is a Unix timestamp."""
 
     start: float
     rows: Mapping[str, list[Row]]
-    """Rows by host, as `seconds.since` returns them."""
+    """Each host's rows, as returned by `seconds.rows_since`."""
     missing: Mapping[str, str]
-    """Hosts that did not answer, with the reasons."""
+    """The error for each host that did not respond."""
     _host_data: Mapping[str, _HostData]
 
     @property
     def end(self) -> float:
-        """The time of the last measurement of any host."""
+        """The time of the last measurement on any host."""
         return max([self.start, *(float(rows[-1]["at"]) for rows in self.rows.values())])
 
     def faults(self, host: str, target: str) -> list[str]:
-        """Return the texts of the faults that hit a process during the run, each once."""
+        """Describe the distinct faults that affected a process during the run."""
         during = (fault for fault in self._host_data[host].faults if fault["began"] <= self.end)
         return list(dict.fromkeys(fault["text"] for fault in during if fault["target"] == target))
 
     def events(self, end: float) -> list[Event]:
-        """Return the events until `end`, in order (runs/events.py)."""
+        """Return the events up to ``end`` in chronological order (see runs/events.py)."""
         all_events: list[Event] = []
         for name, data in self._host_data.items():
             all_events += (
@@ -69,7 +69,7 @@ class RunData:
 
 
 def ask(cluster: JobHosts, job: str, start: float) -> RunData:
-    """Return the data of a run from all hosts that answer."""
+    """Fetch a run's data from all reachable hosts."""
     answers = cluster.on_all(lambda host: _ask(cluster, host, job, start))
     host_data = {name: answer for name, answer in answers.items() if isinstance(answer, _HostData)}
     return RunData(
@@ -81,12 +81,13 @@ def ask(cluster: JobHosts, job: str, start: float) -> RunData:
 
 
 def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
-    """Return the data of one host. Raises ConnectorError."""
+    """Fetch a run's data from one host. Raises ConnectorError."""
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)
-    # Read the files of wc/replication/checkpoints.py, wc/core/repairs.py and wc/stream/recorder.py.
-    # `python -m wc` would take ten times as long, while a user waits.
+    # These files are written by wc/replication/checkpoints.py, wc/core/repairs.py and
+    # wc/stream/recorder.py. Read them directly, because `python -m wc` would take ten times as long
+    # and the user is waiting.
     read = f"cat .checkpoints.json; echo; cat {job}/repairs.jsonl; echo; cat {job}/samples.jsonl"
     checkpoints, *lines = connector.run(
         f"cd {folder}/jobs && {{ {read}; }} 2>/dev/null || :",
@@ -96,8 +97,8 @@ def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
     rows: list[Row] = []
     repairs: list[list[Any]] = []
     for line in lines:
-        with suppress(ValueError):  # a file's last line is empty or incomplete
+        with suppress(ValueError):  # the last line of a file may be empty or incomplete
             (repairs if line.startswith("[") else rows).append(json.loads(line))
-    with suppress(ValueError):  # there is no record, or a power cut has damaged it
+    with suppress(ValueError):  # the file may be missing or damaged by a power cut
         return _HostData(rows, faults, json.loads(checkpoints), repairs)
     return _HostData(rows, faults, [], repairs)

@@ -1,7 +1,8 @@
-"""Measure how long a stream takes to recover from each fault. Pure functions.
+"""Measure how long a stream takes to recover from each fault.
 
-The latency of a file is known once it is committed, which may be long after the fault: so a second
-is judged by its 99th percentile and by the age of the oldest file in flight, whichever is greater.
+A file's latency is only known once it is committed, which may be long after the fault. The latency
+for each second is therefore taken to be the p99 or the age of the oldest file in flight, whichever
+is greater.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ from typing import Any
 from faultline.runs.events import Event
 from provision.reporting.formats import format_duration
 
-#: A stream has recovered when latency stays for QUIET seconds at or below LIMIT times the median of
-#: the BEFORE seconds before the fault.
+#: The baseline is the median latency over the BEFORE seconds preceding a fault. The stream has
+#: recovered once latency stays within LIMIT times the baseline for QUIET seconds.
 BEFORE, QUIET, LIMIT = 10, 3, 3.0
 #: Kinds of events that are consequences, not faults.
 CONSEQUENCES = {
@@ -27,14 +28,18 @@ CONSEQUENCES = {
 def recoveries(
     table: Sequence[Mapping[str, float | None]], events: Sequence[Event], start: float
 ) -> list[dict[str, Any]]:
-    """Return the recovery from each fault.
+    """Measure the recovery from each fault, given a table from `seconds.seconds`.
 
-    "at" and "until" are seconds since the start, "text" describes the fault, "before_ms" and
-    "peak_ms" are latencies as above. "seconds" is the time from the fault's end until the stream
-    had recovered, None if the next fault or the end came first.
+    Each result contains:
 
-    ``table`` is that of `seconds.seconds`. Faults of a kind that follow each other within a second
-    are one. Faults before the first committed file are left out.
+    - "at" and "until": when the fault started and healed, in seconds since ``start``.
+    - "text": a description of the fault.
+    - "before_ms" and "peak_ms": the baseline and peak latencies.
+    - "seconds": the time from healing to recovery, or None if the stream did not recover before the
+      next fault or the end of the run.
+
+    Faults of the same kind that start within a second of each other are merged. Faults before the
+    first commit are ignored.
     """
     latencies = [(float(row["second"] or 0), _latency(row)) for row in table]
     faults = _faults(events, start)
@@ -54,7 +59,7 @@ def recoveries(
                 seconds = max(0.0, after[index - 1][0] - until) if index else 0.0
                 judged = index + QUIET
                 break
-        # A later peak is not the fault's: the stream had recovered.
+        # Do not blame this fault for peaks that occur after the recovery.
         rows = after[:judged] or later[:1]  # the next fault may start within the same second
         peak = max(latency for _, latency in rows)
         result.append({**fault, "before_ms": usual, "peak_ms": peak, "seconds": seconds})
@@ -62,7 +67,7 @@ def recoveries(
 
 
 def _latency(row: Mapping[str, float | None]) -> float:
-    """Return the latency of a second, in ms."""
+    """Return the latency for a one-second row, in milliseconds."""
     return max(row["p99_ms"] or 0.0, 1000 * (row["oldest"] or 0.0))
 
 
@@ -92,7 +97,7 @@ def line(recovery: Mapping[str, Any]) -> str:
     after = (
         "no recovery observed"
         if seconds is None
-        else "recovered within a second"  # a row is a second
+        else "recovered within a second"  # measurements are one second apart
         if seconds < 1
         else f"recovered after {format_duration(seconds)}"
     )

@@ -1,7 +1,7 @@
-"""A run second by second, over all its hosts, from their recorded rows. Pure functions.
+"""Combine the hosts' measurements into a second-by-second table for a run.
 
-A row's counters are cumulative since the job began. Between two rows they are interpolated: so a
-missing row does no harm, and a time without rows has its mean rate.
+Counters are cumulative from the start of the job, and are interpolated between rows. Missing rows
+are therefore harmless, because a gap simply shows the average rate.
 """
 
 from __future__ import annotations
@@ -14,22 +14,22 @@ from statistics import median
 from typing import Any
 
 Row = dict[str, Any]
-#: Number of values by bucket. A bucket is the lowest latency, in microseconds, that an HdrHistogram
-#: of two digits puts into it.
+#: The number of values in each bucket. The key is the bucket's lower bound in microseconds, as in
+#: an HdrHistogram with two significant digits.
 Histogram = Mapping[str, int]
 
 COUNTERS = ("due", "injected", "committed", "shed", "bytes")
-#: Percentiles of the whole latency, and its parts, which have only the 99th.
+#: The percentiles reported for end-to-end latency. The stages in PARTS only report p99.
 PERCENTILES = {"p50": 50.0, "p90": 90.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 PARTS = ("injection", "queueing", "processing")
-#: A worker's speed is taken over so many seconds: it may count less than a split a second.
+#: The window for measuring throughput, since a worker may count less than one split per second.
 SPEED_SECONDS = 10.0
 
 
 def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
-    """Return a host's rows after the start of a run (seconds since the epoch).
+    """Return the rows that a host recorded after the Unix timestamp ``start``.
 
-    An additional first row has the counters at the start.
+    An extra row is prepended with the counter values at the start.
     """
     rows = sorted(rows, key=lambda row: float(row["at"]))  # a clock may have been set back
     before = [{}, *(row for row in rows if row["at"] <= start)][-1]
@@ -37,10 +37,10 @@ def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
 
 
 def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
-    """Return how many of a run's inputs were certainly left to count at a time.
+    """Return a lower bound on the number of inputs still to be counted at a given time.
 
-    Each host's rows before and after it are read, whichever has more: a job may end between two
-    rows, and a Redis may lose what was counted.
+    For each host, this uses the row just before or just after that time, whichever shows more
+    progress. Both are needed, because a job may finish between two rows and Redis may lose counts.
     """
     total = 0
     for host_rows in rows.values():
@@ -53,18 +53,18 @@ def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
 
 
 class _Host:
-    """One host's rows, as `since` returns them, with values for any time."""
+    """Looks up values at arbitrary times in one host's rows, as returned by `rows_since`."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self._rows = rows
         self._times = [row["at"] for row in rows]
 
     def counter(self, key: str, at: float) -> float:
-        """Return the growth of a counter since the start."""
+        """Return how much a counter has increased since the start of the run."""
         return self._value(lambda row: row.get(key, 0), at) - float(self._rows[0].get(key, 0))
 
     def applied(self, at: float) -> dict[str, float]:
-        """Return how many splits of each origin the host's replica has; {} without a replica."""
+        """Return the number of applied splits per origin, or {} if the host has no replica."""
 
         def splits(row: Row) -> dict[str, int]:
             return row.get("replica", {}).get("applied", {})  # type: ignore[no-any-return]
@@ -81,18 +81,18 @@ class _Host:
         return read(before) + share * (read(row) - read(before))
 
     def until(self, at: float) -> int:
-        """Return the number of rows recorded until half a second after `at`."""
+        """Return the number of rows recorded up to half a second after ``at``."""
         return bisect_right(self._times, at + 0.5)
 
     def latest(self, at: float) -> Row:
-        """Return the last row until `at`, or the first after the start.
+        """Return the last row at or before ``at``, falling back to the first recorded row.
 
-        A later row would show a change in the second before that of its event.
+        Using a later row would make a change appear one second before the event that caused it.
         """
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
     def speeds(self, at: float) -> dict[str, float | None]:
-        """Return each worker's bytes a second while it counted: the median around a time."""
+        """Return each worker's median throughput around ``at``, in bytes per busy second."""
         rows = self._rows[self.until(at - SPEED_SECONDS / 2) : self.until(at + SPEED_SECONDS / 2)]
         speeds = {}
         for name in self._rows[-1].get("work", ()):
@@ -107,13 +107,17 @@ class _Host:
 
 
 def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
-    """Return the table of samples.csv, a row per second, from each host's rows of `since`.
+    """Build the samples.csv table, with one row per second, from each host's `rows_since`.
 
-    "second" is the end of that second, counted from the start; the last one is up to half a second
-    longer or shorter than the others. "in", "out", "shed" and "bytes" are rates per second, "lag"
-    is a number of inputs, "oldest" is in seconds. "redis_HOST" and the columns of memory are bytes;
-    "lacks_HOST" is the number of splits that only other replicas have, "speed_HOST/WORKER" the
-    bytes a second of a worker while it counts. None means not measured.
+    - "second": the end of the interval, relative to the start of the run. The last interval may be
+      up to half a second longer or shorter.
+    - "in", "out", "shed" and "bytes": rates per second.
+    - "lag" and "oldest": the number of waiting inputs, and the oldest input's age in seconds.
+    - "redis_HOST" and "*_memory": memory usage in bytes.
+    - "lacks_HOST": the number of splits missing from that replica.
+    - "speed_HOST/WORKER": the worker's throughput while busy, in bytes per second.
+
+    Values that were not measured are None.
     """
     hosts = {name: _Host(host_rows) for name, host_rows in rows.items() if len(host_rows) > 1}
     if not hosts:
@@ -125,7 +129,7 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
     for second in [*map(float, range(1, max(1, round(length)))), length]:
         at = start + second
         total = {key: sum(host.counter(key, at) for host in hosts.values()) for key in COUNTERS}
-        # After a loss a replica has fewer splits than before, until it is repaired.
+        # Counters can go backward when a replica loses data, so clamp the rates at zero.
         rate = {key: max(0.0, total[key] - before[key]) / (at - after) for key in COUNTERS}
         latest = {name: host.latest(at) for name, host in hosts.items()}
         latency = {
@@ -150,7 +154,7 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
                     zip(columns, percentiles(latency["total"], PERCENTILES.values()), strict=True)
                 ),
                 **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
-                **_lacks({name: host.applied(at) for name, host in hosts.items()}),
+                **_missing_splits({name: host.applied(at) for name, host in hosts.items()}),
                 **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
                 **{
                     f"speed_{name}/{worker}": speed
@@ -163,8 +167,8 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
     return table
 
 
-def _lacks(applied: Mapping[str, Mapping[str, float]]) -> dict[str, float | None]:
-    """Return how many splits each replica lacks, compared with the replica that has most."""
+def _missing_splits(applied: Mapping[str, Mapping[str, float]]) -> dict[str, float | None]:
+    """Return how many splits each replica is missing compared with the most complete replica."""
     maximum: dict[str, float] = {}
     for splits in applied.values():
         maximum |= {
@@ -184,12 +188,12 @@ def merged(histograms: Iterable[Histogram]) -> Counter[str]:
 
 
 def percentile(histogram: Histogram, share: float) -> float | None:
-    """Return the latency in ms that `share` percent of the inputs did not exceed; None if empty."""
+    """Return a latency percentile in milliseconds, or None if the histogram is empty."""
     return percentiles(histogram, [share])[0]
 
 
 def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | None]:
-    """Return several percentiles, equal to those of HdrHistogram, which takes ten times as long."""
+    """Return several percentiles. This matches HdrHistogram's results but is ten times faster."""
     if not histogram:
         return [None for _ in shares]
     counts = sorted((int(value), count) for value, count in histogram.items())

@@ -1,8 +1,8 @@
-"""The output of a map-reduce job on this machine, if the hosts are its namespaces.
+"""Deliver a map-reduce job's output when the hosts run on this machine.
 
-The parts are in a folder of the workers' user, and the output belongs to the user in whose
-folder it lies. Each file is opened with its owner's rights, because root would follow an owner's
-link.
+The part files are in a directory owned by the worker user, while the output belongs to the owner of
+its parent directory. Each file is opened with its owner's permissions, so that root cannot be
+tricked into following a symlink.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SUCCESS = "_SUCCESS"
 
 
 def require_possible(output: Path) -> None:
-    """Raise JobError if the output exists, or if its folder cannot be written."""
+    """Raise JobError if the output already exists or its parent directory is not writable."""
     if os.path.lexists(output):
         raise JobError(f"--output {output} already exists. Remove it or choose another path.")
     try:
@@ -36,7 +36,7 @@ def require_possible(output: Path) -> None:
 
 
 def fetch(folder: Path, output: Path, reduces: int) -> None:
-    """Copy all parts from a folder. The output appears once it is complete. Raises OSError."""
+    """Copy all part files to the output directory, which appears atomically. Raises OSError."""
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
     with acting_as_owner(output):
         unfinished.mkdir(parents=True)
@@ -61,7 +61,7 @@ def fetch(folder: Path, output: Path, reduces: int) -> None:
 
 
 def digests(output: Path) -> dict[str, str]:
-    """Return the SHA-256 of each part, by name. Raises OSError."""
+    """Map the name of each part file to its SHA-256 hash. Raises OSError."""
     digest_by_name = {}
     with acting_as_owner(output):
         for path in sorted(output.iterdir()):

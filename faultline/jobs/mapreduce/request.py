@@ -1,4 +1,4 @@
-"""Check the options of a map-reduce job on the cluster."""
+"""Validate the options for running a map-reduce job on the cluster."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ import tokenize
 from dataclasses import dataclass
 from pathlib import Path
 
-from faultline.jobs.mapreduce.hosts import has_output_here
+from faultline.jobs.mapreduce.hosts import is_output_local
 from faultline.jobs.planning import input_patterns
-from faultline.jobs.planning.specifying import require_good_name
+from faultline.jobs.planning.specifying import require_valid_name
 from faultline.jobs.state import job_names
 from provision.connect.factory import abilities
 from provision.inventory.model import Inventory
@@ -29,17 +29,17 @@ from wc.jobs.tasks import Tasks
 
 READER = one_of("lines", "numbered-lines", "file", "chunk")
 SECONDS = duration(0.1)
-#: Default timeout of a task in seconds.
+#: The default task timeout, in seconds.
 TASK_SECONDS = 600.0
 
 
 @dataclass(frozen=True)
 class MapReduceRequest:
-    """The options of a map-reduce job.
+    """The validated options for a map-reduce job.
 
-    ``is_new``: the name was made for this job, so no other job has it. ``maps``: the approximate
-    number of map tasks, 0 for one that suits the workers. ``speculate``: whether slow tasks are
-    copied.
+    - ``is_new``: True if the name was generated, so no other job can be using it.
+    - ``maps``: the approximate number of map tasks, or 0 to choose based on the number of workers.
+    - ``speculate``: whether to run speculative copies of slow tasks.
     """
 
     name: str
@@ -80,13 +80,13 @@ def request(
     except (SyntaxError, UnicodeDecodeError) as error:
         raise UsageError(f"--app {app} must be saved as UTF-8. Decoding failed: {error}") from None
     job_name = name or job_names.automatic("map-reduce")
-    require_good_name(job_name)
+    require_valid_name(job_name)
     if not NAME.fullmatch(f"{job_name}-map"):
         raise UsageError(
             f"--name {name} is too long. Use at most 60 characters, to leave room for the "
             "'-map' suffix."
         )
-    if has_output_here(inventory, output):
+    if is_output_local(inventory, output):
         output = absolute(output)
     elif "://" not in output and not os.path.isabs(output):
         raise UsageError(f"--output must be an absolute path shared by all hosts, got {output}.")
@@ -108,7 +108,10 @@ def request(
 
 
 def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> str:
-    """Return the folder for intermediate files, which all workers can write. Raises UsageError."""
+    """Choose a directory for intermediate files that all workers can write to.
+
+    Raises UsageError if --folder is needed but was not given.
+    """
     if typed:
         return f"{absolute(typed)}/.{name}"
     if abilities(inventory).is_local:

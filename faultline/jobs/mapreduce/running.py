@@ -1,7 +1,7 @@
-"""Run a map-reduce job on the cluster: a job of map tasks, then one of reduce tasks.
+"""Run map-reduce on the cluster as a map job followed by a reduce job.
 
-Both are ordinary jobs whose splits are tasks, so leases, takeover and speculative copies work as in
-any job. If the command is interrupted, the same command with the job's name completes the job.
+Both are ordinary jobs whose splits are tasks, so leases, takeovers and speculative copies work as
+usual. To resume after an interruption, run the same command with the job's name.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from faultline.jobs.mapreduce import output
-from faultline.jobs.mapreduce.hosts import ask, has_output_here
+from faultline.jobs.mapreduce.hosts import ask, is_output_local
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying, submission
 from faultline.jobs.planning.deal_files import Row, size_of
@@ -33,12 +33,12 @@ from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 from wc.jobs.tasks import Tasks
 
-#: The position in a row of `plan` of the flag that a file must not be split.
+#: The index of the "do not split this file" flag in a row returned by `plan`.
 WHOLE = 4
 
 
 class IncompleteJobError(CommandError):
-    """Some tasks were given up, so there is no output."""
+    """The job produced no output because some tasks failed permanently."""
 
     kind = "job"
     code = FAILED
@@ -47,14 +47,13 @@ class IncompleteJobError(CommandError):
 def run(
     cluster: JobHosts, request: MapReduceRequest, listener: Listener, begun: Callable[[], None]
 ) -> Answer:
-    """Run a map-reduce job. Returns a summary (wc/mapreduce/summary.py).
+    """Run a map-reduce job and return its summary (see wc/mapreduce/summary.py).
 
-    ``begun`` is called just before workers may begin.
-
-    Raises IncompleteJobError, JobError, HostError, OSError.
+    ``begun`` is called just before the workers are allowed to start. Raises IncompleteJobError,
+    JobError, HostError or OSError.
     """
     start, tasks = time.monotonic(), request.tasks
-    here = has_output_here(cluster.inventory, request.tasks.output)
+    here = is_output_local(cluster.inventory, request.tasks.output)
     if here:
         output.require_possible(Path(request.tasks.output))
     app = ask(cluster, "begin-tasks", tasks)
@@ -77,12 +76,12 @@ def run(
                 )
             listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
             with listener.live(progress_bar.reporter) as report:
-                progress = follow(cluster, job.spec, report, anew=not job.attached)
-            _conclude(cluster, job, progress, listener)
+                progress = follow(cluster, job.spec, report, is_new=not job.attached)
+            _report_and_record(cluster, job, progress, listener)
             return job
 
         existing = None if request.is_new else finding.find(cluster, request.name)
-        if existing:  # of reduce tasks, or another job
+        if existing:  # either our reduce job or an unrelated job with the same name
             last = _options(request, request.name, replace(tasks, kind="reduce"), [], "auto")
             specifying.require_same(last, existing)
         rows = _inputs(cluster, request, listener)
@@ -90,7 +89,7 @@ def run(
         split = total // request.maps + 1 if request.maps else "auto"
         if not app["splittable"]:
             least = split if isinstance(split, int) else specifying.SMALLEST_SPLIT
-            for row in rows:  # a smaller file is never cut, and may share a task
+            for row in rows:  # smaller files are never split anyway, and can share a task
                 row[WHOLE] |= size_of(row) > least
         maps = follow_tasks(f"{request.name}-map", tasks, rows, split)
         sizes = dict(_counters(cluster, maps.name))
@@ -124,10 +123,10 @@ def run(
 def _cleanup_on_error(
     cluster: JobHosts, request: MapReduceRequest, *, resumed: bool
 ) -> Iterator[Callable[[], None]]:
-    """Delete the intermediate files after an error, unless workers may still use them.
+    """Delete the intermediate files after an error, unless workers might still need them.
 
-    Yields a function to call when workers may begin. After that, the files are deleted only if
-    tasks were given up.
+    Yields a function to call before the workers start. After that call, the files are only deleted
+    if tasks fail permanently.
     """
     keeps = resumed
 
@@ -169,7 +168,9 @@ def _options(
     )
 
 
-def _conclude(cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener) -> None:
+def _report_and_record(
+    cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener
+) -> None:
     """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
     data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data))

@@ -1,4 +1,4 @@
-"""Verify a map-reduce job: repeat its tasks in one process, and compare the outputs."""
+"""Verify a map-reduce job by rerunning it in a single process and comparing the output."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from pathlib import Path
 
 from faultline.history.verdict import UNKNOWN, Verdict
 from faultline.jobs.mapreduce import output
-from faultline.jobs.mapreduce.hosts import ask, has_output_here
+from faultline.jobs.mapreduce.hosts import ask, is_output_local
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
 
 
 def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> Answer:
-    """Return {"verdict", "output", "parts": their number, "differences": [part], "reason"}.
+    """Verify a map-reduce job's output.
 
-    The verdicts are those of other jobs (counts/comparison.py). ``report`` is called with the
-    progress in words.
+    The result has the keys "verdict", "output", "parts", "differences" and "reason", as described
+    in counts/comparison.py. ``report`` is called with progress messages.
     """
     tasks = spec.tasks
     assert tasks  # noqa: S101 - narrows the type
@@ -34,7 +34,7 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
         return dict(line["digests"])
 
     try:
-        here = has_output_here(cluster.inventory, tasks.output)
+        here = is_output_local(cluster.inventory, tasks.output)
         actual = output.digests(Path(tasks.output)) if here else ask(cluster, "digests", tasks)
         expected = cluster.first(expect, cluster.inventory.origins)
     except (HostError, OSError) as error:

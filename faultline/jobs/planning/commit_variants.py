@@ -1,7 +1,8 @@
-"""The ways to add a split's counts to the result: `start-job --commit` (docs/labs.md).
+"""The commit methods offered by `start-job --commit` (see docs/labs.md).
 
-The default is a delta. The other variants add to the sorted set itself, as the simplest programs
-do. They exist for comparison, and only in single mode, where one Redis has the result.
+By default, each split is committed as a delta. The other variants update the sorted set directly,
+as a naive program would. They are meant for comparison, and only work in single mode, where one
+Redis server holds the result.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ NOT_ATOMIC = ("pipeline", "per-word")
 def option(
     typed: TextOption, inventory: Inventory, *, publish: QuantityOption, update: bool
 ) -> str | None:
-    """Return the variant typed, or None. Raises UsageError, also if the cluster cannot have it."""
+    """Validate --commit and return the variant, or None if the option was not given.
+
+    Raises UsageError if the variant is unknown or conflicts with the cluster or other options.
+    """
     if typed is None:
         return None
     variant = option_values.COMMIT.option("--commit", typed)
@@ -42,7 +46,7 @@ def option(
 
 
 def warning(spec: JobSpec) -> str:
-    """Return a warning about a job whose counts may be wrong; "" for any other."""
+    """Return a warning if the job's commits are not atomic, or an empty string."""
     if spec.commit not in NOT_ATOMIC:
         return ""
     return (

@@ -1,5 +1,4 @@
-"""Assign a job's files to origins, about the same number of bytes to each, and decide whether small
-files share splits. Pure functions."""
+"""Balance a job's files across origins by size, and decide when small files share a split."""
 
 from __future__ import annotations
 
@@ -10,29 +9,31 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from wc.jobs.tasks import Tasks
 
-#: A file as `python -m wc plan` lists it. SIZE, in bytes, and COMPRESSION are positions in the row.
+#: One file in the output of `python -m wc plan`. SIZE (in bytes) and COMPRESSION are row indexes.
 Row = list[Any]
 SIZE, COMPRESSION = 1, 3
-#: The compression of a row that is a batch of records.
+#: The COMPRESSION value that marks a row as a batch of records.
 RECORDS = "records"
-#: If an origin gets this many files at once, up to FILES_PER_SPLIT small ones share a split. With
-#: fewer files each has its own split: that costs at most half a second, and each fails alone.
+#: When an origin receives at least MANY files, up to FILES_PER_SPLIT small files share a split.
+#: Otherwise each file gets its own split, which costs at most half a second and isolates failures.
 MANY, FILES_PER_SPLIT = 2000, 64
-#: The same for map tasks, each of which starts a process.
+#: The corresponding limits for map tasks, which each start a process.
 MANY_MAPS, FILES_PER_MAP = 16, 1024
 
 
 def size_of(row: Row) -> int:
-    """Return the bytes of a file, or of a batch of its records, whose length is the last item."""
+    """Return the size in bytes of a file or a batch of records."""
     return int(row[-1] if row[COMPRESSION] == RECORDS else row[SIZE])
 
 
 def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
-    """Return how many of the files added to an origin may share a split; 1 means none share.
-    ``tasks`` are those of a map-reduce job."""
+    """Return the maximum number of files that can share a split.
+
+    ``rows`` lists the files being added to one origin. Pass ``tasks`` for a map-reduce job.
+    """
     if tasks is None:
         return FILES_PER_SPLIT if len(rows) >= MANY else 1
-    # Each map task may skip `most_bad` records, so sharing one would allow fewer.
+    # The `most_bad` limit is per task, so grouping files would allow fewer bad records in total.
     shares = tasks.kind == "map" and not tasks.most_bad and len(rows) >= MANY_MAPS
     return FILES_PER_MAP if shares else 1
 
@@ -40,8 +41,8 @@ def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
 def assign_files(files: Sequence[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
     """Assign each file, largest first, to the origin with the fewest bytes so far.
 
-    Within an origin the files keep their order. The largest share is at most 4/3 of the best
-    possible (Graham, Bounds on multiprocessing timing anomalies, 1969).
+    Files keep their order within each origin. The largest share is at most 4/3 of the optimum
+    (Graham, "Bounds on multiprocessing timing anomalies", 1969).
     """
     loads = [(0, 0, index) for index in range(len(origins))]  # bytes, files, origin
     sizes = [row[SIZE] for row in files]

@@ -1,7 +1,7 @@
-"""The globs of a job, as its specification and messages have them.
+"""Convert a job's input globs for storage and display.
 
-A specification has its globs in one string, a line each. Hosts of an earlier version, which know
-only one glob, then find no file instead of only some.
+A job specification stores its globs as one newline-separated string. Older hosts, which only
+support a single glob, then match no files at all instead of silently counting a subset.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from provision.reporting.formats import SHOWN_INPUTS
 from wc.core.files.links import is_link, without_secrets
 from wc.core.files.user_paths import escape, is_literal, pattern, patterns, unescape
 
-#: Linux limits an argument to 128 KiB, and a host's whole command line may be one.
+#: Linux limits each argument to 128 KiB, and a whole remote command may be passed as one argument.
 ARGUMENT_BYTES = 130_000
 
 
 def joined(typed: Iterable[str]) -> str:
-    """Return the globs of `--input` for a specification. Raises UsageError."""
+    """Join the --input globs into the string stored in a specification. Raises UsageError."""
     try:
         return "\n".join(patterns(typed))
     except ValueError as error:
@@ -29,7 +29,7 @@ def joined(typed: Iterable[str]) -> str:
 
 
 def of_inventory(inventory: Inventory) -> list[str]:
-    """Return the globs of `[job] input`, which starts from its folder. Raises UsageError."""
+    """Resolve `[job] input` relative to the inventory's directory. Raises UsageError."""
     try:
         return patterns([inventory.job.input], str(inventory.path.parent))
     except ValueError as error:
@@ -37,13 +37,15 @@ def of_inventory(inventory: Inventory) -> list[str]:
 
 
 def of_folder(folder: str) -> list[str]:
-    """Return the glob of the files in a folder."""
+    """Return a glob that matches the files in a directory."""
     return [f"{escape(folder)}/*"]
 
 
 def is_same(first: str, second: str) -> bool:
-    """Return True if two inputs name the same files in the same way. Their texts may differ: a
-    file's name is escaped only while the file exists, and never by an earlier version."""
+    """Return True if two sets of globs are the same apart from escaping.
+
+    A file name is only escaped while the file exists, and older versions never escaped names.
+    """
 
     def names(globs: str) -> list[str]:
         lines = map(pattern, globs.split("\n"))
@@ -52,8 +54,8 @@ def is_same(first: str, second: str) -> bool:
     return first == second or names(first) == names(second)
 
 
-def among(globs: str, paths: Container[str]) -> str:
-    """Return the globs, of which each that is the name of one of ``paths`` matches no other."""
+def escape_literals(globs: str, paths: Container[str]) -> str:
+    """Escape globs that are literal file names in ``paths``."""
     return "\n".join(
         escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
         for line in globs.split("\n")
@@ -61,12 +63,12 @@ def among(globs: str, paths: Container[str]) -> str:
 
 
 def fits_argument(globs: str) -> bool:
-    """Return True if a host can get the globs in its command line, through two shells."""
+    """Return True if the globs fit on a command line after being quoted for two shells."""
     return len(os.fsencode(quote(quote(globs)))) <= ARGUMENT_BYTES
 
 
 def format_globs(globs: str) -> str:
-    """Return the first globs of a specification for a message, separated by spaces."""
+    """Format globs for a message, hiding secrets and truncating long lists."""
     lines = without_secrets(globs).split("\n")
     more = [f"and {len(lines) - SHOWN_INPUTS:,} more"] if len(lines) > SHOWN_INPUTS else []
     return " ".join([*lines[:SHOWN_INPUTS], *more])

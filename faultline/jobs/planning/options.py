@@ -1,4 +1,4 @@
-"""Check the options of `start-job` and `stream`, and add the inventory's defaults."""
+"""Validate the `start-job` and `stream` options, and fill in defaults from the inventory."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def job_request(
     update: bool = False,
     repair: TextOption = None,
 ) -> JobRequest:
-    """Return the request for a job. Raises UsageError."""
+    """Build a job request from command options. Raises UsageError."""
     if update and not name:
         raise UsageError("--update requires --name. Specify the job whose files have changed.")
     if update and (publish is not None or repair):

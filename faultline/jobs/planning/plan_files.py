@@ -1,4 +1,4 @@
-"""Planning: list the files that a job counts, on the hosts that will read them."""
+"""List a job's input files on the hosts that will read them."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from wc.core.files.links import without_secrets
 
-#: Timeout of a plan in seconds; a million files take one minute on a busy machine.
+#: The planning timeout, in seconds. Listing a million files takes a minute on a busy machine.
 PLAN_SECONDS = 3600.0
-#: Seconds until the first progress report, and between two reports. Each report asks the hosts,
-#: which takes a little of the processor time that planning needs.
+#: The delay before the first progress report and the interval between reports, in seconds. Each
+#: report queries the hosts, which takes some CPU time away from planning.
 FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
 
 
@@ -35,14 +35,15 @@ def plan(
     records: int = 0,
     report: Callable[[str], None] = lambda _: None,
 ) -> dict[str, list[Row]]:
-    """Return the matching files by origin; with shared files, the listing of one origin.
+    """Return the matching files for each origin. If files are shared, only one origin is queried.
 
-    ``errors``: "replace" accepts text that is not UTF-8. ``records``: the number of records in a
-    row; with 0, each file is a row. ``report`` is called with the progress in words, if planning
-    takes long. Raises HostError.
+    Set ``errors`` to "replace" to accept invalid UTF-8. ``records`` is the number of records per
+    row, or 0 for one row per file. ``report`` is called with progress messages if planning is slow.
+    Raises HostError.
     """
     origins = cluster.inventory.origins
-    # Every user of a host sees command lines. A host of an earlier version reads only these.
+    # Prefer an argument, because older hosts do not read stdin. Secrets must use stdin, because
+    # command lines are visible to every user on the host.
     is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
     stdin = None if is_argument else json.dumps(pattern)
     words = ["plan", "--input", "-" if stdin else pattern, "--tokenizer", tokenizer]
@@ -54,7 +55,7 @@ def plan(
         return cluster.ask(host, *words, stdin=stdin, timeout=PLAN_SECONDS)
 
     was_enabled = gc.isenabled()
-    gc.disable()  # for a million files it takes longer than reading them, and frees nothing
+    gc.disable()  # with a million files, collection takes longer than parsing and frees nothing
     try:
         with _reporting(cluster, origins, report):
             if shared:
@@ -78,10 +79,10 @@ def _reporting(
         while not stop.wait(wait):
             wait = REPORT_SECONDS
             results = cluster.on_all(lambda host: cluster.ask(host, "planning"), hosts)
-            # A host of an earlier version lacks this command.
+            # Older hosts do not support this command.
             numbers = [a["files"] for a in results.values() if not isinstance(a, HostError)]
             counts = [count for count in numbers if count is not None]
-            # Once a host has made its plan, it sends the list.
+            # A host stops reporting a count once it starts sending the list.
             progress = (
                 f"{plural(sum(counts), 'file')} so far" if counts else "receiving the file list"
             )

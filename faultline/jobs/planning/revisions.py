@@ -1,9 +1,9 @@
-"""Revise a job's files: retract some, or count those that changed.
+"""Revise a job by retracting files or recounting changed files.
 
-Every origin gets the next revision of its manifest, in two steps as when a job starts: prepare on
-all origins, then activate on all. A changed file stays with its origin: one manifest retracts its
-old splits and adds the new ones. So an interrupted revision leaves the counts of every file either
-old or new, and the same command completes it.
+Every origin receives a new revision of its manifest. As when starting a job, the revision is first
+prepared on all origins and then activated. A changed file keeps its origin, so the same manifest
+retracts the old splits and adds the new ones. If a revision is interrupted, each file's counts are
+therefore either entirely old or entirely new, and rerunning the command completes the revision.
 """
 
 from __future__ import annotations
@@ -27,15 +27,16 @@ from provision.reporting.formats import format_inputs, format_list, plural
 from wc.core.files.links import without_secrets
 from wc.jobs.spec import JobSpec
 
-#: Number of a row's first items that tell a file's versions apart: path, size, mtime, compression.
+#: The number of leading row fields that identify a file version (path, size, mtime, compression).
 VERSION = 4
 
 
 @dataclass(frozen=True)
 class Revision:
-    """The changes of a revision: numbers of files, and of splits to count and to retract.
+    """The numbers of files and splits affected by a revision.
 
-    ``maybe_changed``: files of the same size and time, whose inode has changed.
+    ``counted`` and ``retracted_splits`` count splits, and the other fields count files.
+    ``maybe_changed`` counts files whose inode changed while their size and mtime stayed the same.
     """
 
     new: int = 0
@@ -48,29 +49,30 @@ class Revision:
 
     @property
     def is_certain(self) -> bool:
-        """False if there is no change, or none but those that may be none."""
+        """True if at least one file has definitely changed."""
         return self != Revision(maybe_changed=self.maybe_changed)
 
 
 def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision]:
-    """Retract the counts of the files that match. Raises JobError, HostError."""
+    """Retract the counts of all matching files. Raises JobError or HostError."""
     spec = require(cluster, name)
     _require_revisable(spec)
     counted = _files(cluster, spec, pattern)
     paths = {row[0] for answer in counted.values() for row in answer["files"]}
-    if (exact := input_patterns.among(pattern, paths)) != pattern:  # as for a deleted `a[1].txt`
+    # The name of a deleted file, such as `a[1].txt`, must not be treated as a glob.
+    if (exact := input_patterns.escape_literals(pattern, paths)) != pattern:
         counted = _files(cluster, spec, exact)
     retracted = {origin: [row[0] for row in answer["files"]] for origin, answer in counted.items()}
-    # An interrupted revision may be active on the origins of these files, and not on the others.
+    # If the origins' revisions differ, an earlier attempt was interrupted and must be completed.
     if not any(retracted.values()) and len(_revisions(counted)) == 1:
         raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
     return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
 
 
 def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
-    """Count files that are new or changed, retract those changed or deleted.
+    """Bring a job's counts up to date with new, changed and deleted files.
 
-    If nothing changed, no revision is made. Raises JobError, HostError.
+    No revision is created if nothing has changed. Raises JobError or HostError.
     """
     spec = require(cluster, request.name)
     _require_revisable(spec)
@@ -84,14 +86,16 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
 
 
 def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
-    """Return how many files are new, changed or deleted since the job's count. Raises HostError."""
+    """Count the files added, changed or deleted since the job ran. Raises HostError."""
     *_, changes = _compare(cluster, spec)
     return changes
 
 
 def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
-    """Return the files that may have changed since they were counted, though their size and time
-    are the same. Raises HostError."""
+    """List counted files that may have changed despite having the same size and mtime.
+
+    Raises HostError if an origin cannot be queried.
+    """
     answers = _files(cluster, spec).values()
     return sorted({path for answer in answers for path in answer.get("replaced", ())})
 
@@ -99,10 +103,10 @@ def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
 def _compare(
     cluster: JobHosts, spec: JobSpec
 ) -> tuple[dict[str, Answer], dict[str, list[str]], dict[str, list[Row]], Revision]:
-    """Compare a job's counted files with those on disk.
+    """Compare the files that a job counted with the files now on disk.
 
-    Returns the counted files, those to retract and those to add, each by origin, and the numbers of
-    changes. Raises HostError.
+    Returns (counted files, files to retract, files to add, summary of changes). The first three are
+    keyed by origin. Raises HostError.
     """
     counted = _files(cluster, spec)
     if spec.stream and (
@@ -113,15 +117,15 @@ def _compare(
             f"{format_list(earlier)} is too old. Run `fab provision` to upgrade it."
         )
     on_disk = plan(cluster, spec.input, spec.tokenizer, spec.shared, spec.errors, none_ok=True)
-    on_disk = _belonging(spec, counted, on_disk)
-    # With shared files, the only listing has the files of all origins.
+    on_disk = _without_ignored(spec, counted, on_disk)
+    # With shared files, a single listing covers all origins.
     shared = spec.shared
     owner = {
         row[0] if shared else (origin, row[0]): (origin, row)
         for origin, answer in counted.items()
         for row in answer["files"]
     }
-    # A host of an earlier version does not look for replaced files.
+    # Older hosts do not detect replaced files.
     replaced = {(o, path) for o, answer in counted.items() for path in answer.get("replaced", ())}
     retracted: dict[str, list[str]] = {origin: [] for origin in counted}
     added: dict[str, list[Row]] = {origin: [] for origin in counted}
@@ -148,9 +152,10 @@ def _compare(
                 deleted += 1
                 retracted[origin].append(row[0])
     new = len(new_shared) + _sum(added) - changed - maybe_changed
-    # The host that watched a folder lists the files that it left out, until it counts them.
+    # Give new files to the host that watched the directory, because it reports them as skipped
+    # until it has counted them.
     counting = spec.origins[:1] if _watches(spec) else sorted(counted)
-    for origin, rows in _deal(new_shared, counting).items():
+    for origin, rows in _assign(new_shared, counting).items():
         added[origin] += rows
     changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
     return counted, retracted, added, changes
@@ -160,14 +165,14 @@ def _watches(spec: JobSpec) -> bool:
     return bool(spec.stream and spec.stream.watch)
 
 
-def _belonging(
+def _without_ignored(
     spec: JobSpec, counted: dict[str, Answer], on_disk: dict[str, list[Row]]
 ) -> dict[str, list[Row]]:
-    """Leave out the files that a stream which watches a folder ignores."""
+    """Filter out the files that a --watch stream ignores."""
     if not _watches(spec):
         return on_disk
     ignored = {path for answer in counted.values() for path in answer.get("ignored", ())}
-    watcher = spec.origins[0]  # without shared files, the others have folders of their own
+    watcher = spec.origins[0]  # without shared files, other hosts see different directories
     return {
         origin: [row for row in rows if row[0] not in ignored]
         for origin, rows in on_disk.items()
@@ -175,7 +180,7 @@ def _belonging(
     }
 
 
-def _deal(rows: list[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
+def _assign(rows: list[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
     return assign_files(sorted(rows, key=lambda row: (-row[SIZE], row[0])), origins)
 
 
@@ -188,10 +193,10 @@ def _revisions(counted: dict[str, Answer]) -> set[int]:
 
 
 def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
-    """Return each origin's counted files: all, or those that match. Raises HostError."""
+    """Return each origin's counted files, optionally filtered by globs. Raises HostError."""
     globs = without_secrets(globs)
     stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)
-    # A host of an earlier version refuses --stdin; it would take `--input -` for a glob.
+    # Older hosts reject --stdin, whereas they would mistake `--input -` for a glob.
     words = ["--stdin"] if stdin else ["--input", globs] if globs else []
     return results_or_raise(
         cluster.on_all(
@@ -248,7 +253,7 @@ def _revise(
 
 
 def _require_deltas(spec: JobSpec, files: int) -> None:
-    """Raise JobError if files are to be retracted from a job without deltas."""
+    """Raise JobError on an attempt to retract files from a job that stores no deltas."""
     if files and not spec.has_deltas:
         raise JobError(
             f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
@@ -258,9 +263,9 @@ def _require_deltas(spec: JobSpec, files: int) -> None:
 
 
 def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
-    """Raise JobError if a base contains splits to retract, and no host still has their counts.
+    """Raise JobError if no host still has the counts of a compacted split being retracted.
 
-    Without these counts, they cannot be subtracted from the base.
+    Retraction needs these counts in order to subtract them from the compacted total.
     """
     if not _sum(retracts):
         return
@@ -281,6 +286,6 @@ def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[i
 
 
 def _recount_command(spec: JobSpec) -> str:
-    """The command that counts a job's files anew."""
+    """Return the command that recounts a job from scratch."""
     inputs = format_inputs(without_secrets(spec.input))
     return f"fab start-job --replace --name {spec.name} {inputs}"

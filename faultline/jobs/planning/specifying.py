@@ -1,4 +1,4 @@
-"""Turn the options of a job into its specification, as hosts store it."""
+"""Turn a job's options into the specification that the hosts store."""
 
 from __future__ import annotations
 
@@ -18,36 +18,42 @@ from wc.jobs.spec import NAME, JobSpec
 from wc.jobs.stream import Stream
 from wc.jobs.tasks import Tasks
 
-#: Number of the rules by which new jobs find words (wc/text/tokenizers.py).
+#: The version of the tokenizer rules used for new jobs (see wc/text/tokenizers.py).
 WORD_RULES = 3
 
 MIB = 1 << 20
-#: Limits of an "auto" split, bytes; between them, every worker gets about SPLITS_PER_WORKER splits.
+#: The size limits for "auto" splits, in bytes. Within these limits, the size is chosen to give each
+#: worker about SPLITS_PER_WORKER splits.
 SMALLEST_SPLIT, LARGEST_SPLIT = MIB // 4, 16 * MIB
 SPLITS_PER_WORKER = 4
-#: A worker claims several small splits at a time: about this many bytes, at most this many splits,
-#: and this many files.
+#: Workers claim small splits in batches. These are the target size of a batch in bytes, and its
+#: maximum numbers of splits and files.
 BATCH_BYTES, BATCH_SPLITS, BATCH_FILES = MIB, 256, 4096
-#: A worker claims fewer splits of a stream at a time: they are committed together, and the latency
-#: of each file matters.
+#: Streams use smaller batches, because a batch is committed as a whole and per-file latency
+#: matters.
 STREAM_SPLITS = 8
-#: Bytes of input from which deltas are compressed.
+#: Deltas are compressed if the input is at least this large.
 COMPRESSED_BYTES = 64 * MIB
-#: Seconds until the first input of a stream is due: a fixed part, and a part for each input.
-BEGIN_SECONDS, BEGIN_SECONDS_EACH = 2.0, 20e-6
+#: The delay before a stream starts sending, in seconds: a fixed amount plus an amount per input.
+START_DELAY, START_DELAY_PER_INPUT = 2.0, 20e-6
 
 
 @dataclass(frozen=True)
 class JobRequest:
-    """The options of a job.
+    """The validated options for a job.
 
-    ``input``: globs in the form of input_patterns.py, or "". ``name``: may be "". ``is_new``: no
-    job has this name. ``split_size``: "auto" or bytes. ``publish``: a number of words, 0 for all,
-    None for the default. ``write_quorum``: 0 for the inventory's. ``workers``: a number, 0 for all.
-    ``commit``: a variant (commit_variants.py), None for the default. ``stream``: the options of a
-    stream (jobs/stream/options.py). ``records``: the number of tweets in an input, 0 for whole
-    files. ``tasks``: the map or reduce tasks of a map-reduce job, whose inputs are ``rows``.
-    ``repair``: "auto" or "manual", None for the default.
+    - ``input``: newline-separated globs (see input_patterns.py). May be empty.
+    - ``name``: the job name, or an empty string to generate one.
+    - ``split_size``: a size in bytes, or "auto".
+    - ``write_quorum``: the write quorum, or 0 to use the inventory setting.
+    - ``workers``: how many workers to use, or 0 for all.
+    - ``publish``: how many words to publish, 0 for all, or None for the default.
+    - ``commit``: the commit variant (see commit_variants.py), or None for the default.
+    - ``stream``: the stream options (see jobs/stream/options.py).
+    - ``records``: the number of tweets per input, or 0 to use whole files.
+    - ``tasks`` and ``rows``: the tasks and inputs of a map-reduce job.
+    - ``is_new``: True if the name is known to be unused.
+    - ``repair``: "auto", "manual", or None for the default.
     """
 
     input: str
@@ -69,8 +75,8 @@ class JobRequest:
     repair: str | None = None
 
 
-def require_good_name(name: str) -> None:
-    """Raise JobError unless a new job may have this name, or gets one because it is empty."""
+def require_valid_name(name: str) -> None:
+    """Raise JobError if a job name is invalid. An empty name is allowed."""
     if name and not NAME.fullmatch(name):
         raise JobError(
             f"Invalid job name {name!r}. Use 1 to 64 letters, digits, '.', '_' or '-', starting "
@@ -79,7 +85,7 @@ def require_good_name(name: str) -> None:
 
 
 def require_same(request: JobRequest, spec: JobSpec) -> None:
-    """Raise JobError unless this existing job is the requested one."""
+    """Raise JobError if an existing job's settings conflict with the request."""
     if not request.input:
         return
     differences = [
@@ -101,7 +107,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
         differences.append(f"--commit {spec.commit}")
     if request.repair not in (None, repair := "manual" if spec.manual_repair else "auto"):
         differences.append(f"--repair {repair}")
-    # A request for reduce tasks may come before the job of its map tasks has a name.
+    # A reduce request may be checked before the name of its map job is known.
     if request.tasks and not (
         spec.tasks
         and spec.tasks == replace(request.tasks, maps=request.tasks.maps or spec.tasks.maps)
@@ -117,7 +123,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
 
 
 def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Row]]) -> JobSpec:
-    """Return the specification of a job with these files for each origin."""
+    """Build a job specification from a request and each origin's files."""
     sizes = [size_of(row) for share in shares.values() for row in share]
     total = sum(sizes)
     workers = _workers(inventory, request.workers)
@@ -129,7 +135,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     has_deltas = commit == commit_variants.DELTA
     mean = total // max(1, len(sizes))
     files_in_split = max((files_per_split(rows) for rows in shares.values()), default=1)
-    # The mean size of a split; a shared split is at most SMALLEST_SPLIT bytes.
+    # Estimate the mean split size. A split with several files is at most SMALLEST_SPLIT bytes.
     mean = max(1, min(split, max(mean, min(SMALLEST_SPLIT, files_in_split * mean))))
     max_splits = STREAM_SPLITS if request.stream else BATCH_SPLITS
     publish = option_values.FIRST_WORDS if request.publish is None else request.publish
@@ -139,14 +145,15 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         tokenizer=request.tokenizer,
         errors=request.encoding_errors,
         split_bytes=split,
-        # Without deltas, splits are committed one after the other; and a task may take long.
+        # Do not batch tasks, which can be slow, or splits without deltas, which are committed one
+        # at a time.
         batch=max(1, min(max_splits, BATCH_BYTES // mean, BATCH_FILES // files_in_split))
         if has_deltas and not request.tasks
         else 1,
         origins=tuple(sorted(shares)),
         shared=request.shared,
         created=time.time(),
-        # Without atomic commits a speculative copy would count as well.
+        # Without atomic commits, a speculative copy would count the split twice.
         speculate=request.speculate and commit not in commit_variants.NOT_ATOMIC,
         write_quorum=request.write_quorum,
         # Without deltas every word is in the sorted set.
@@ -165,13 +172,13 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
 
 
 def _with_start_time(stream: Stream, inputs: int) -> Stream:
-    """Return the stream with a start time by which all hosts have received it."""
-    begins = time.time() + BEGIN_SECONDS + inputs * BEGIN_SECONDS_EACH
+    """Set a stream's start time, leaving enough time for all hosts to receive the job."""
+    begins = time.time() + START_DELAY + inputs * START_DELAY_PER_INPUT
     return replace(stream, schedule=replace(stream.schedule, begins=begins))
 
 
 def _workers(inventory: Inventory, number: int) -> list[str]:
-    """Return the names of `number` workers, taken from all hosts in turn; of all workers for 0."""
+    """Pick ``number`` worker names round-robin across the hosts. 0 selects all workers."""
     names = [
         f"{host.name}/worker-{index}"
         for index in range(inventory.workers.per_host)

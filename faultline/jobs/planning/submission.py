@@ -1,10 +1,15 @@
-"""Start a job, or attach to one of the same name.
+"""Start a job, or attach to an existing job with the same name.
 
-Four steps: plan (expand and check the inputs where the workers will read them), assign the files to
-origins, prepare on every origin, activate on every origin. The first origin prepares last and
-activates in the same call, which saves a call before the first split. Before the first activation
-nothing has started; after it, calling start again completes the activation. The hosts then do the
-job whether or not a controller follows it.
+Starting a job takes four steps:
+
+1. Expand and check the inputs on the hosts that will read them.
+2. Assign the files to origins.
+3. Prepare the job on every origin.
+4. Activate the job on every origin.
+
+The first origin is prepared last and activated in the same call, which saves a round trip. Nothing
+runs until that first activation. If the controller is interrupted after it, calling `start` again
+activates the remaining origins. From then on, the job runs without the controller.
 """
 
 from __future__ import annotations
@@ -15,7 +20,7 @@ from dataclasses import dataclass, replace
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import Row, assign_files, files_per_split
 from faultline.jobs.planning.plan_files import plan
-from faultline.jobs.planning.specifying import JobRequest, require_good_name, require_same, specify
+from faultline.jobs.planning.specifying import JobRequest, require_same, require_valid_name, specify
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
@@ -24,15 +29,15 @@ from provision.inventory.model import Host
 from wc.jobs.spec import JobSpec
 from wc.jobs.submission import Submission
 
-#: From this many files on, sending their list takes seconds, so it is reported.
+#: Sending a list of this many files takes several seconds, so the step is reported to the user.
 MANY_FILES = 100_000
-#: Attempts to activate a host that another controller has prepared for its own job.
+#: How many times to try activating a host when another controller is competing for the job name.
 ACTIVATION_TRIES = 3
 
 
 @dataclass(frozen=True)
 class SubmittedJob:
-    """A job on the hosts: its specification, and whether it existed before."""
+    """A submitted job. ``attached`` is True if the job already existed."""
 
     spec: JobSpec
     attached: bool
@@ -49,13 +54,13 @@ def start(
     delete: Callable[[str], None] | None = None,
     report: Callable[[str], None] = lambda _: None,
 ) -> SubmittedJob:
-    """Start the job, or attach to the one of that name. Raises JobError, HostError.
+    """Start a job, or attach to an existing job with the same name.
 
-    ``begun(name)`` is called just before the first host may start: from then on the job exists.
-    ``delete`` is called with the name of an existing job, which a new one then replaces. ``report``
-    is called with a description of each step that takes long.
+    ``begun(name)`` is called just before the first host is activated. If ``delete`` is given, it is
+    called to delete an existing job, which is then replaced. ``report`` is called with a message
+    for each slow step. Raises JobError or HostError.
     """
-    require_good_name(request.name)
+    require_valid_name(request.name)
     existing, names = None, None
     if request.name and not request.is_new:
         existing, names = finding.look_up(cluster, request.name)
@@ -65,7 +70,7 @@ def start(
         results = activate(cluster, spec)
         if all(isinstance(answer, HostError) for answer in results.values()):
             results_or_raise(results)
-        return SubmittedJob(spec, attached=True)  # one host that answers is enough
+        return SubmittedJob(spec, attached=True)  # one reachable host is enough
     if not request.input:
         unknown = f"There is no job {request.name!r} to attach to. " if request.name else ""
         raise JobError(f"{unknown}Specify the files to count, for example --input '/path/*.txt'.")
@@ -79,9 +84,9 @@ def start(
         request = replace(request, name=job_names.available_name(request.name, names))
     spec = specify(cluster.inventory, request, shares)
     job = submission(spec, shares)
-    del shares  # they are large with millions of files
+    del shares  # free the memory, since there may be millions of files
     first, *others = spec.origins
-    prepare_silent(cluster, job, names)
+    prepare_unreachable(cluster, job, names)
     results_or_raise(prepare(cluster, job, others))
     begun(spec.name)
     cluster.ask(cluster.inventory.host(first), "prepare", "--activate", stdin=job.request(first))
@@ -90,10 +95,10 @@ def start(
 
 
 def _activate_others(cluster: JobHosts, job: Submission) -> None:
-    """Activate a job that has started on its first origin. Raises HostError.
+    """Activate a job on the remaining origins after it has started on the first.
 
-    If two controllers start a job of the same name, the first origin decides: the one that
-    reached it first prepares the other hosts again.
+    If two controllers start jobs with the same name, the controller that activated the first origin
+    wins and prepares the other hosts again. Raises HostError.
     """
     others = cluster.origins(job.spec)[1:]
     for tries in range(ACTIVATION_TRIES, 0, -1):
@@ -110,13 +115,14 @@ def _activate_others(cluster: JobHosts, job: Submission) -> None:
 def files_by_origin(
     cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> dict[str, list[Row]]:
-    """Return each origin's files: a share if all hosts see the same files, else its own.
+    """Decide which files each origin will count.
 
-    Raises JobError, HostError.
+    Shared files are divided among the origins. Otherwise, each origin counts its local files.
+    Raises JobError or HostError.
     """
     origins = [host.name for host in cluster.inventory.origins]
     if request.stream and request.stream.watch:
-        return {name: [] for name in origins}  # the first one watches the folder
+        return {name: [] for name in origins}  # the first origin watches the directory
     if request.rows is not None:
         return assign_files(request.rows, origins)
     listings = plan(
@@ -130,7 +136,7 @@ def files_by_origin(
     )
     if request.shared:
         rows = [row for listing in listings.values() for row in listing]
-        if request.stream:  # equal numbers, as all origins send at the same rate
+        if request.stream:  # divide by file count, because all origins send at the same rate
             return {name: rows[index :: len(origins)] for index, name in enumerate(origins)}
         return assign_files(rows, origins)
     if not any(listings.values()):
@@ -153,16 +159,16 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 def prepare(
     cluster: JobHosts, job: Submission, origins: Iterable[str]
 ) -> dict[str, Answer | HostError]:
-    """Store the job durably on these origins, without starting it. Returns answers by host."""
+    """Store the job durably on the given origins without starting it, and return the responses."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
 
 
-def prepare_silent(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
-    """Prepare the origins that did not tell their names, before all others. Raises HostError.
+def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
+    """Prepare the origins that did not respond to the job name lookup. Raises HostError.
 
-    Such a host may have begun a job of this name and then gone down. The others must not replace
-    their prepared parts of that job.
+    Call this before preparing the other origins. An unreachable host may have started a job with
+    this name before going down, and the other hosts must not overwrite their parts of that job.
     """
     if names and names.unreachable:
         results_or_raise(prepare(cluster, job, names.unreachable))
@@ -171,7 +177,7 @@ def prepare_silent(cluster: JobHosts, job: Submission, names: job_names.Names | 
 def activate(
     cluster: JobHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
 ) -> dict[str, Answer | HostError]:
-    """Start a prepared job on these origins, or all, unless it has started there."""
+    """Start a prepared job on the given origins, or on all by default. This is idempotent."""
     words = ("activate", "--job", spec.name, "--created", repr(spec.created))
     hosts = cluster.origins(spec) if hosts is None else hosts
     return cluster.on_all(lambda host: cluster.ask(host, *words), hosts)

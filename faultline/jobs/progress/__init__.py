@@ -1,1 +1,1 @@
-"""Follow a job to its end, report its results, and record its run. Runs on the controller."""
+"""Follow a job's progress, report its results and record the run. Runs on the controller."""

@@ -1,7 +1,7 @@
-"""The progress of a job over all its origins, followed until the job ends.
+"""Follow a job's progress on all origins until it finishes.
 
-A thread follows each origin's host. A host that stops answering is shown as unreachable and tried
-again: the job does not depend on being followed.
+Each origin is watched by a separate thread. If a host stops responding, it is shown as unreachable
+and the thread keeps retrying. The job runs whether or not anyone is watching.
 """
 
 from __future__ import annotations
@@ -17,40 +17,40 @@ from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
 
-if TYPE_CHECKING:  # slow to import, and `status` does without
+if TYPE_CHECKING:  # slow to import, and `status` does not need it
     from wc.jobs.spec import JobSpec
 
-#: Seconds between two attempts to reach a host, and between two reports.
+#: The intervals between connection attempts and between progress reports, in seconds.
 RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
-#: Once a job has not changed for this many seconds, its state is read, again at this interval.
+#: When a job makes no progress for this many seconds, its full state is polled at this interval.
 STATE_SECONDS = 3.0
-#: Seconds to wait for an unreachable origin once the job has ended on all others.
+#: How long to wait for an unreachable origin after all other origins have finished, in seconds.
 LAST_SECONDS = 10.0
 
-#: The phases of an origin, in order; a job is in the earliest phase of its origins.
+#: The phases that an origin goes through. A job's phase is that of its slowest origin.
 PHASES = ("waiting", "unreachable", "enqueueing", "counting", "converging", "publishing", "done")
 
 
 class JobDeleted(CommandError):
-    """The job was deleted while it was followed."""
+    """The job was deleted while the controller was following it."""
 
     kind = "job"
 
 
 @dataclass
 class Progress:
-    """A job's progress over all origins: bytes of input, and seconds since following began."""
+    """A job's combined progress on all origins. ``seconds`` is the time spent watching it."""
 
     origins: dict[str, Answer] = field(default_factory=dict)
     seconds: float = 0.0
     lost_contact: list[str] = field(default_factory=list)
-    """Origins that stopped answering before they reported the job's end; all others reported it."""
+    """Origins that became unreachable and never reported completion, although all others did."""
     deleted: bool = False
     """True if a host reports that the job was deleted."""
     counted_before: int | None = 0
-    """Bytes that had been counted when following began; None until all origins have answered."""
+    """The bytes already counted when we started watching, or None until all origins respond."""
     state: JobState | None = None
-    """The state of the whole job, once nothing has changed for STATE_SECONDS."""
+    """The job's full state, which is only set after STATE_SECONDS without progress."""
 
     def _sum(self, key: str) -> int:
         return sum(int(origin.get(key, 0)) for origin in self.origins.values())
@@ -73,12 +73,12 @@ class Progress:
 
     @property
     def had_ended(self) -> bool:
-        """True if the job had ended on all origins before following began."""
+        """True if the job had already finished on all origins when we started watching."""
         return all(origin.get("had_ended") for origin in self.origins.values())
 
     @property
     def rate(self) -> float:
-        """Bytes counted per second since following began; 0.0 if unknown."""
+        """The throughput since we started watching, in bytes per second, or 0.0 if unknown."""
         if self.counted_before is None or not self.seconds:
             return 0.0
         return max(0, self.counted - self.counted_before) / self.seconds
@@ -95,12 +95,12 @@ class Progress:
 
     @property
     def errors(self) -> dict[str, str]:
-        """Origins whose host or Redis does not answer, with the reasons."""
+        """The error for each origin whose host or Redis server is unreachable."""
         return {name: o["error"] for name, o in self.origins.items() if "error" in o}
 
     @property
     def wait_reasons(self) -> dict[str, str]:
-        """Why drivers and workers wait, by the process or replica concerned."""
+        """The reasons why drivers and workers are blocked, keyed by process or replica."""
         running = {name: o for name, o in self.origins.items() if "outcome" not in o}
         return merge_wait_reasons({name: o.get("troubles", {}) for name, o in running.items()})
 
@@ -114,37 +114,36 @@ class Progress:
 
     @property
     def away(self) -> list[str]:
-        """Origins that were away when the others ended the job: they did not answer, or their Redis
-        took no writes."""
+        """Origins that were unreachable or rejecting writes when the other origins finished."""
         away = {name for outcome in self.outcomes.values() for name in outcome["away"]}
         return sorted((away | set(self.lost_contact)) - self.outcomes.keys())
 
     @property
     def unreachable(self) -> set[str]:
-        """Origins that do not answer and have not reported the job's end."""
+        """Origins that are unreachable and have not reported completion."""
         unreachable = {name for name, o in self.origins.items() if o["phase"] == "unreachable"}
         return unreachable - self.outcomes.keys()
 
     @property
     def ended(self) -> bool:
-        """True if every origin has reported the job's end, or is away and does not answer."""
+        """True if every origin has finished, ignoring unreachable origins that were left behind."""
         return self.outcomes.keys() | (self.unreachable & set(self.away)) == self.origins.keys()
 
 
 def follow(
-    cluster: JobHosts, spec: JobSpec, report: Callable[[Progress], None], *, anew: bool = True
+    cluster: JobHosts, spec: JobSpec, report: Callable[[Progress], None], *, is_new: bool = True
 ) -> Progress:
-    """Report progress until the job has ended on every origin that answers.
+    """Report progress until the job has finished on every reachable origin.
 
-    ``anew`` is true if the job has just started, so that all counted bytes were counted since.
-    Origins that are away do not delay the end: others adopt their splits. Ctrl-C stops following,
-    not the job. Raises JobDeleted.
+    Set ``is_new`` if the job has just started, so that the throughput includes all counted bytes.
+    Unreachable origins do not hold up the job, because other hosts adopt their splits. Ctrl-C stops
+    watching but leaves the job running. Raises JobDeleted.
     """
     hosts = {host.name: host for host in cluster.origins(spec)}
     progress = Progress(
         {o: {"phase": "waiting" if o in hosts else "unreachable"} for o in spec.origins}
     )
-    progress.counted_before = 0 if anew else None
+    progress.counted_before = 0 if is_new else None
     started = time.monotonic()
     origins = set(spec.origins)
     stop, ended = threading.Event(), threading.Event()
@@ -176,7 +175,8 @@ def follow(
             if progress.figures != figures:
                 figures, changed, progress.state = progress.figures, time.monotonic(), None
             report(progress)
-            # One outcome is enough: a job ends when the splits of all origins are settled.
+            # One outcome is enough, because a host only finishes when every origin's splits are
+            # settled.
             if not progress.outcomes or progress.outcomes.keys() | progress.unreachable != origins:
                 waiting = time.monotonic()
             elif time.monotonic() > waiting + LAST_SECONDS:
@@ -214,7 +214,7 @@ def _follow_origin(
                 if update["phase"] == "deleted":
                     progress.deleted = True
                     return
-                # An update of a host whose Redis does not answer has no figures: keep the last.
+                # Updates contain no numbers while Redis is down, so keep the previous values.
                 had_ended = {"had_ended": update["phase"] == "done"}
                 origins[host.name] = {**had_ended, **origins[host.name], **update}
                 if "error" not in update:

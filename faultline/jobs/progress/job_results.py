@@ -1,4 +1,4 @@
-"""Describe the results of a job in words: its summary, and a revision."""
+"""Summarize the results of a job or a revision."""
 
 from __future__ import annotations
 
@@ -13,25 +13,28 @@ from faultline.wc_client.hosts import Answer
 from provision.reporting.formats import format_duration, format_list, format_size, plural
 from wc.core.records import JobFacts
 
-if TYPE_CHECKING:  # slow to import, and `status` does without
+if TYPE_CHECKING:  # slow to import, and `status` does not need them
     from faultline.jobs.planning.revisions import Revision
     from wc.jobs.spec import JobSpec
 
-#: Seconds; a summary mentions publishing that took longer.
+#: The summary mentions publishing if it took longer than this.
 PUBLISHING_SECONDS = 1.0
-#: Maximum number of dead splits that a summary names.
+#: The maximum number of failed splits to list in a summary.
 SHOWN_DEAD = 5
 
 
 class Figures(TypedDict, total=False):
-    """A job's figures, summed over origins.
+    """A job's statistics, summed over all origins.
 
-    ``counted``: seconds from the job's start until all replicas had all counts and a driver had
-    summed them; ``seconds``: until the last replica had published. Both refer to the job's first
-    end; if it was ``revised``, to the first end after its files last changed. Hosts that were
-    ``away`` then are left out. ``later``: {host: time of a later publication, seconds since the
-    epoch}. ``published``: {"words", "distinct", "limit"} of the sorted set. ``losses``:
-    {"recounted", "copied"}, the splits restored after a Redis lost data.
+    - ``counted``: seconds until every replica had all counts and a driver had added them up.
+    - ``seconds``: seconds until the last replica had published the results.
+    - ``later``: the hosts that republished afterward, each with a Unix timestamp.
+    - ``published``: the size of the sorted set, as {"words", "distinct", "limit"}.
+    - ``losses``: the numbers of splits "recounted" and "copied" after Redis lost data.
+
+    Both durations refer to the first time the job finished or, if it was ``revised``, the first
+    time its latest revision finished. They exclude the hosts in ``away``, which were unavailable
+    then.
     """
 
     seconds: float
@@ -51,10 +54,10 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     stats: Counter[str] = Counter()
     for outcome in outcomes:
         stats.update(outcome["stats"])
-    ends = _first_ends(progress.outcomes)
+    ends = _first_outcomes(progress.outcomes)
     last = max((float(end["ended"]) for end in ends), default=0.0)
     began = [float(end.get("began") or spec.created) for end in ends]
-    # The outcome of a job that ended under an earlier version lacks "counted".
+    # Outcomes written by older versions have no "counted" key.
     summed = [float({"counted": end["ended"], **end}["counted"]) for end in ends]
     extents = [outcome["published"] for outcome in outcomes if outcome.get("published")]
     return {
@@ -77,10 +80,10 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     }
 
 
-def _first_ends(outcomes: Mapping[str, Answer]) -> list[Answer]:
-    """Return how the job first ended on each host, without hosts that were away or lost their disk.
+def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
+    """Return each host's first outcome, skipping hosts that were unavailable or lost their disk.
 
-    A host of an earlier version reports only its latest end.
+    Older hosts only report their latest outcome.
     """
     firsts = {host: outcome.get("first", outcome) for host, outcome in outcomes.items()}
     away = {name for end in firsts.values() for name in end.get("away", ())}
@@ -89,16 +92,16 @@ def _first_ends(outcomes: Mapping[str, Answer]) -> list[Answer]:
 
 
 def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
-    """Return how many splits all hosts have recounted, and how many they have copied, after losses.
+    """Return the total numbers of splits recounted and copied to recover from data loss.
 
-    A host of an earlier version reports neither.
+    Older hosts do not report these numbers.
     """
     counts = [host.get("losses", {}) for host in hosts]
     return {kind: sum(host.get(kind, 0) for host in counts) for kind in ("recounted", "copied")}
 
 
 def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
-    """Describe takeovers, speculative copies, duplicates, failures and losses; '' if none."""
+    """Summarize any takeovers, speculative copies, duplicates, failures and losses on one line."""
     numbers = {**stats, **lost}
     parts = [
         plural(numbers[key], singular, several)
@@ -118,7 +121,7 @@ def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
 
 
 def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
-    """Summarise how a job ended, in a few lines."""
+    """Format the summary of a finished job."""
     dead = dead_lines(progress)
     totals = figures(spec, progress)
     shed = sum(outcome.get("shed", 0) for outcome in progress.outcomes.values())
@@ -127,7 +130,7 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
         counted += f" (plus the files assigned to {format_list(unknown)})"
-    if spec.stream:  # its schedule, not the workers, decided how long it took
+    if spec.stream:  # omit the duration, which depends on the schedule rather than the workers
         lines = [f"job {spec.name}: {state}, {counted}"]
     elif totals["revised"]:
         took = f"last update took {format_duration(totals['seconds'])}"
@@ -167,13 +170,13 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
 
 
 def uncounted_lines(shed: int, unsent: int) -> list[str]:
-    """Tell how many files a stream has dropped, and how many it was too short to send."""
+    """Report how many files a stream dropped or did not have time to send."""
     totals = ((shed, "shed and not counted"), (unsent, "not sent before the stream ended"))
     return [f"{plural(n, 'file was', 'files were')} {what}." for n, what in totals if n]
 
 
 def dead_lines(progress: Progress) -> list[str]:
-    """List the dead splits with their errors; [] if there are none."""
+    """List any failed splits with their errors."""
     # Several origins may report the same dead split.
     dead = {dot: error for o in progress.outcomes.values() for dot, error in o["dead"].items()}
     if not dead:
@@ -191,7 +194,7 @@ def _rate(count: int, seconds: float) -> str:
 
 
 def revision_line(name: str, changes: Revision) -> str:
-    """Describe a revision of a job's files, in one line."""
+    """Summarize a revision on one line."""
     files = _changed_files(changes)
     if not files:
         return f"job {name}: no new, changed or deleted files"

@@ -1,4 +1,4 @@
-"""The progress of a job: a live bar on a terminal, and a line every few seconds elsewhere."""
+"""Show a job's progress as a live bar, or as periodic lines if the output is redirected."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from faultline.jobs.state.job_state import format_wait
 from provision.reporting.formats import format_duration, format_size, plural
 from provision.reporting.output import with_program_name
 
-#: Seconds between two lines of one phase where the output is not a terminal.
+#: The interval between progress lines when the output is not a terminal.
 LINE_SECONDS = 5.0
 
 
 def line(progress: Progress) -> str:
-    """Return one line of progress: phase, splits, bytes, rate, time left."""
+    """Format a progress line with the phase, splits, bytes, throughput and time remaining."""
     rate = progress.rate
     left = (progress.bytes - progress.counted) / rate if rate else 0.0
     state = progress.state
@@ -39,7 +39,7 @@ def line(progress: Progress) -> str:
 
 
 def repair_notice(progress: Progress) -> str:
-    """Return a line that names the command for which a job with manual repair waits, or ""."""
+    """Return a reminder if the job is waiting for a manual read repair, or an empty string."""
     state = progress.state
     if state is None or not state.needs_repair:
         return ""
@@ -47,14 +47,14 @@ def repair_notice(progress: Progress) -> str:
 
 
 class Lines:
-    """Prints a line of progress when a phase begins, and then every LINE_SECONDS."""
+    """Prints a progress line at the start of each phase, and then every LINE_SECONDS."""
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
         self._last_line = ("", 0.0)
 
     def __call__(self, progress: Progress) -> None:
-        if progress.phase == "waiting":  # no host has answered yet
+        if progress.phase == "waiting":  # no host has responded yet
             return
         phase, printed = self._last_line
         if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
@@ -64,23 +64,23 @@ class Lines:
 
 @contextmanager
 def reporter(out: TextIO) -> Iterator[Callable[[Progress], None]]:
-    """Yield a function that shows the progress of one job: a bar on a terminal, else lines."""
+    """Yield a function that shows a job's progress, as a bar on a terminal or as plain lines."""
     if not out.isatty():
         yield Lines(out)
         return
-    # Only a terminal needs these modules, which take long to import.
+    # These modules are slow to import and only needed on a terminal.
     from rich.console import Console  # noqa: PLC0415
     from rich.progress import BarColumn, TextColumn  # noqa: PLC0415
     from rich.progress import Progress as Bar  # noqa: PLC0415
 
     columns = BarColumn(30), TextColumn("{task.description}", markup=False)
     with Bar(*columns, console=Console(file=out)) as bar:
-        task, told = bar.add_task("", total=None), ""
+        task, shown = bar.add_task("", total=None), ""
 
         def show(progress: Progress) -> None:
-            nonlocal told
-            if (text := repair_notice(progress)) and text != told:  # the bar would cut it short
-                bar.console.print(told := text, markup=False, highlight=False)
+            nonlocal shown
+            if (text := repair_notice(progress)) and text != shown:  # too long to fit in the bar
+                bar.console.print(shown := text, markup=False, highlight=False)
             total = max(1, progress.bytes)
             bar.update(task, total=total, completed=progress.counted, description=line(progress))
 

@@ -1,8 +1,13 @@
-"""Record a run: write its data from all hosts into a folder.
+"""Record a run by collecting data from all hosts into a directory.
 
-The folder has run.json (what ran, with which options, where, when, and its figures), events.jsonl
-(runs/events.py), samples.csv (runs/seconds.py), latency.json (the histograms of the
-whole run) and, for a stream that may drop files, shed.csv. `fab verify` adds verdict.json.
+The directory contains:
+
+- run.json: the job's options, hosts, timing and statistics.
+- events.jsonl: faults and other events (see runs/events.py).
+- samples.csv: per-second measurements (see runs/seconds.py).
+- latency.json: latency histograms for the whole run.
+- shed.csv: the dropped files, for streams that use the shed policy.
+- verdict.json: added later by `fab verify`.
 """
 
 from __future__ import annotations
@@ -41,7 +46,7 @@ def try_to_record(
     start: float | None = None,
     recorded_data: RunData | None = None,
 ) -> str | None:
-    """Record a run as `record` does. Any error is only a warning, and the result is then None."""
+    """Record a run and return its path. On any error, warn and return None."""
     try:
         return str(record(cluster, spec, figures, start, recorded_data))
     except Exception as error:
@@ -61,12 +66,13 @@ def record(
     *,
     ended: bool = True,
 ) -> Path:
-    """Write the folder of a run, and remove old ones. Returns its path. Raises RunError.
+    """Write a run's directory, prune old runs, and return the path. Raises RunError.
 
-    ``figures`` are those of the job at its end, or so far. ``start``, in seconds since the epoch,
-    is by default the job's start; a revision has its own. ``recorded_data`` was already read from
-    the hosts. Hosts that do not answer are left out, and listed as missing. A run that was recorded
-    at its end is not recorded again, because hosts delete old data.
+    ``figures`` contains the job's final or current statistics. ``start`` is a Unix timestamp that
+    overrides the job's start time when recording a revision. Pass ``recorded_data`` if it has
+    already been fetched. Unreachable hosts are listed as missing.
+
+    A finished run is not recorded twice, because the hosts may have deleted its data by then.
     """
     inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
     began = float(spec.created if start is None else start)
@@ -110,18 +116,15 @@ def record(
 
 
 def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
-    """Record the run of a job that nobody has followed, as far as it is. Raises RunError."""
+    """Record a background job's run so far. Raises RunError."""
     progress = job_progress.current_progress(cluster, spec)
     return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
 
 
-def note_verdict(
+def save_verdict(
     inventory: Inventory, job: str, answer: Mapping[str, Any], listener: Listener
 ) -> None:
-    """Write what `fab verify` found into the folder of that job's latest run, if there is one.
-
-    An error is only a warning.
-    """
+    """Save a verdict with the job's latest run, if any. Errors are reported as warnings."""
     runs = RunFolders(inventory.runs.folder)
     try:
         if run := runs.latest_of(inventory.cluster.name, job.__eq__):
@@ -131,7 +134,7 @@ def note_verdict(
 
 
 def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:
-    """Return {file name: text} for the list of dropped files; {} if the stream drops none."""
+    """Return {"shed.csv": content} if the stream uses the shed policy, or an empty dict."""
     if not spec.stream or spec.stream.policy != "shed":
         return {}
     answers = cluster.on_all(

@@ -2,17 +2,19 @@
 
 from collections.abc import Container, Iterator, Sequence
 
-from faultline.jobs.option_values import EVERY_WORD
+from faultline.jobs.option_values import ALL_WORDS
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Host
 from wc.core.records import TopWords
 
 
 def first_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
-    """Return a job's most frequent words: none for a limit of 0, and all for EVERY_WORD. The hosts
-    named in ``best`` are asked first."""
+    """Return up to ``limit`` of a job's most frequent words, trying the hosts in ``best`` first.
+
+    A limit of 0 returns no words, and ALL_WORDS returns all of them.
+    """
     hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
-    number = 0 if limit == EVERY_WORD else max(1, limit)  # to a host, 0 means all words
+    number = 0 if limit == ALL_WORDS else max(1, limit)  # hosts treat 0 as unlimited
     answer = ask_top(cluster, job, number, hosts)
     return answer | {"words": answer["words"][:limit]}
 
@@ -24,6 +26,6 @@ def ask_top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *mor
 
 
 def table(words: list[tuple[str, int]]) -> Iterator[object]:
-    from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - programs need no tables
+    from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - slow to import
 
     yield word_table(words)

@@ -1,4 +1,4 @@
-"""Tables of words. Import it only to make one: rich takes long to import."""
+"""Build word count tables. Import this module lazily, because rich is slow to import."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def window_table(windows: Iterable[Answer]) -> Table:
     for window in windows:
         words = ", ".join(f"{printable(word)} {count:,}" for word, count in window["words"])
         span = f"{window['from']:g} to {window['to']:g}"
-        # A driver of an earlier version does not store the number of missing files.
+        # Older drivers do not store the number of missing files.
         numbers = (window["inputs"], window["late"], window.get("missing", 0))
         table.add_row(span, *(f"{number:,}" for number in numbers), Text(words))
     return table

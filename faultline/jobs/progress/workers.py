@@ -1,4 +1,4 @@
-"""The figures of each worker, from its log of batches (wc/core/work_log.py)."""
+"""Compute per-worker statistics from the batch logs (see wc/core/work_log.py)."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.formats import columns, format_size
 from wc.core.records import Snapshot
 
-#: A running job's speeds are those of the last so many seconds.
+#: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
 
 
 class Batch(NamedTuple):
-    """A line of a worker's log."""
+    """One entry in a worker's batch log."""
 
     job: str
     ended: float
@@ -27,8 +27,11 @@ class Batch(NamedTuple):
 
 
 class Worker(TypedDict):
-    """A worker's part of a job. ``speed``, in bytes a second, and ``cpu``, in percent of one core,
-    are those while it counts. ``memory`` is in resident bytes. None: not measured."""
+    """A worker's statistics for one job. Values that were not measured are None.
+
+    ``speed`` (bytes per second) and ``cpu`` (percent of one core) exclude idle time. ``memory`` is
+    the resident set size in bytes.
+    """
 
     host: str
     name: str
@@ -40,20 +43,20 @@ class Worker(TypedDict):
 
 
 def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
-    """Return the workers of a host: their present speed, or their mean in a job that has ended."""
+    """Return a host's workers with their current throughput, or the average for a finished job."""
     workers = []
     for process in snapshot["processes"]:
         if not (name := process["name"]).startswith("worker-"):
             continue
         log = [Batch(*row) for row in (snapshot["work"] or {}).get(name, ()) if row[0] == job]
-        # A fault's begin or end changes the speed, so older batches say nothing of the present.
+        # Injecting or healing a fault changes the throughput, so ignore earlier batches.
         changes = (f["ended"] or f["began"] for f in snapshot["past_faults"] if f["target"] == name)
         since = max([snapshot["at"] - RECENT_SECONDS, *changes])
         faults = [fault["text"] for fault in snapshot["faults"] if fault["target"] == name]
         worker = _worker(host, name, log, process["memory"], faults)
         if snapshot["work"] is None:
             worker["splits"] = None
-        if not has_ended:  # medians, because commands such as this one disturb a few batches
+        if not has_ended:  # use medians, because running this command slows down a few batches
             recent = [batch for batch in log if batch.ended > since and batch.seconds]
             worker["speed"] = _median(batch.bytes / batch.seconds for batch in recent)
             worker["cpu"] = _median(100 * batch.cpu_seconds / batch.seconds for batch in recent)
@@ -62,7 +65,7 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
 
 
 def of_run(cluster: JobHosts, job: str, run: RunData) -> list[Worker]:
-    """Return the workers of a job that has ended, on the hosts that answer."""
+    """Return worker statistics for a finished job from all reachable hosts."""
     answers = cluster.on_all(
         lambda host: cluster.ask(host, "work", "--job", job, timeout=ANSWER_SECONDS),
         [host for host in cluster.inventory.hosts if host.name not in run.missing],
@@ -74,7 +77,7 @@ def of_run(cluster: JobHosts, job: str, run: RunData) -> list[Worker]:
             for name in sorted(work | memory, key=lambda name: (len(name), name)):
                 log = [Batch(*work[name])] if name in work else []
                 workers.append(_worker(host, name, log, memory.get(name), run.faults(host, name)))
-    # Logs forget old jobs.
+    # The logs may no longer cover an old job.
     return workers if any(worker["splits"] for worker in workers) else []
 
 
@@ -98,7 +101,7 @@ def _median(values: Iterable[float]) -> float | None:
 
 
 def lines(workers: Sequence[Worker]) -> list[str]:
-    """Return a table with a heading and a line for each worker; [] without workers."""
+    """Format the worker table. Returns an empty list if there are no workers."""
     rows = [
         (
             f"{worker['host']} {worker['name']}",

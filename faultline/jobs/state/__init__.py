@@ -1,1 +1,1 @@
-"""Find jobs by name, and work out their state from all hosts' answers. Runs on the controller."""
+"""Find jobs by name and determine their state across all hosts. Runs on the controller."""

@@ -1,4 +1,4 @@
-"""Find a job on the hosts by its name."""
+"""Look up a job on the hosts by name."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from wc.jobs.spec import JobSpec, SpecError
 
 
 def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
-    """Return the specification of the named or latest job; None if no reachable host has one.
+    """Return a job's specification, or None if no reachable host has the job.
 
-    The name of a deleted job finds the job that was started under this name afterwards.
+    An empty name selects the latest job. If a deleted job's name was reused, the newer job is
+    returned.
     """
     return look_up(cluster, name)[0]
 
 
 def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]:
-    """Return what ``find`` does, and also all names if no job has exactly this name."""
+    """Find a job like `find`, but also return all job names if there is no exact match."""
     if spec := _find(cluster, name):
         return spec, None
     names = job_names.ask(cluster)

@@ -1,4 +1,4 @@
-"""List all jobs of a cluster, and delete some of them."""
+"""Fetch the cluster's job list and delete jobs from the hosts."""
 
 from __future__ import annotations
 
@@ -14,9 +14,13 @@ from wc.core.records import HostState, ListedJob
 
 
 class JobRow(TypedDict):
-    """A job in the list. ``created``: seconds since the epoch. ``age``: seconds. ``words``: the
-    number of distinct ones, None before they are published. ``memory``: {host: bytes in its Redis}.
-    ``files`` and ``bytes`` lack those of the hosts in ``without``, which do not answer."""
+    """One entry in the job list.
+
+    - ``created`` and ``age``: a Unix timestamp, and the seconds elapsed since then.
+    - ``words``: the number of distinct words, or None until the results are published.
+    - ``memory``: the job's Redis memory usage on each host, in bytes.
+    - ``without``: unreachable hosts, whose input is not included in ``files`` and ``bytes``.
+    """
 
     name: str
     state: str
@@ -31,7 +35,7 @@ class JobRow(TypedDict):
 
 @dataclass(frozen=True)
 class Listing:
-    """The jobs of a cluster, newest first. ``unreachable``: {host: reason}."""
+    """A cluster's jobs, newest first. ``unreachable`` maps host names to errors."""
 
     jobs: list[JobRow]
     unreachable: dict[str, str]
@@ -40,7 +44,7 @@ class Listing:
 
 
 def ask(cluster: JobHosts) -> Listing:
-    """Return all jobs. Raises HostError if no host answers."""
+    """List all jobs. Raises HostError if no host responds."""
     results = cluster.ask_each(cluster.inventory.replicas, "jobs")
     reached = {name: a for name, a in results.items() if not isinstance(a, HostError)}
     by_job: dict[str, dict[str, ListedJob]] = {}
@@ -63,7 +67,7 @@ def ask(cluster: JobHosts) -> Listing:
 
 
 def _answer(answer: Answer | HostError, job: ListedJob | None) -> HostState:
-    """Return a host's answer about one job, in the form that `job_state` takes."""
+    """Convert a host's response for one job to the format that `job_state` expects."""
     return unanswered(answer) if isinstance(answer, HostError) else {"reachable": True, "job": job}
 
 
@@ -84,14 +88,14 @@ def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
 
 
 def choose(listing: Listing, older_than: float | None, all_but: int | None) -> list[str]:
-    """Return the ended jobs over `older_than` seconds old, without the `all_but` newest jobs."""
+    """Select finished jobs older than ``older_than`` seconds, sparing the ``all_but`` newest."""
     jobs = listing.jobs if all_but is None else listing.jobs[all_but:]
     old = [job for job in jobs if older_than is None or job["age"] > older_than]
     return [job["name"] for job in old if job["state"] in ENDED]
 
 
 def require_state(listing: Listing, name: str, *, running: bool) -> None:
-    """Refuse to delete a job that runs, or to cancel one that does not. Raises JobError."""
+    """Raise JobError on an attempt to delete a running job or cancel a finished job."""
     state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
     if not running and state not in ENDED:
         raise JobError(
@@ -105,7 +109,7 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
 
 
 def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:
-    """Delete these jobs on all hosts. Returns {host: reason} for hosts that delete them later.
+    """Delete jobs on all hosts, and return {host: reason} for hosts where deletion is deferred.
 
     Raises HostError if no host could delete them.
     """

@@ -1,8 +1,8 @@
-"""The names of jobs: automatic names, names of deleted jobs, and similar names.
+"""Generate job names, handle reused names, and suggest similar names.
 
-A name is not used twice, because a late write of the deleted job could count in the new one
-(docs/design.md). A job that is started under a deleted job's name is stored under that name with a
-number, and is found by both.
+A stored name is never reused, because a delayed write from a deleted job could be counted in the
+new job (see docs/design.md). If a user reuses a deleted job's name, the new job gets a numeric
+suffix and can be found by either name.
 """
 
 from __future__ import annotations
@@ -21,28 +21,28 @@ from provision.reporting.formats import format_list
 
 #: Maximum number of names in a message.
 SHOWN = 5
-#: Characters of the random part of an automatic name.
+#: The characters used in the random suffix of a generated name.
 LETTERS = string.ascii_lowercase + string.digits
 
 
 class JobError(CommandError):
-    """The job cannot be started or found as asked; the message says why and what to do."""
+    """A job could not be found, started or changed as requested."""
 
     kind = "job"
 
 
 @dataclass(frozen=True)
 class Names:
-    """The names of the jobs, oldest first, and of deleted jobs, from all hosts that answer."""
+    """The names of existing jobs (oldest first) and deleted jobs on all reachable hosts."""
 
     jobs: list[str]
     deleted: set[str]
     unreachable: tuple[str, ...] = ()
-    """Hosts that did not answer, and may have other jobs."""
+    """Hosts that did not respond and may have additional jobs."""
 
 
 def ask(cluster: JobHosts) -> Names:
-    """Return the names of all jobs. Raises HostError if no host answers."""
+    """Return the names of all jobs. Raises HostError if no host responds."""
     results = cluster.ask_each(cluster.inventory.origins, "names")
     reached = [answer for answer in results.values() if not isinstance(answer, HostError)]
     deleted = {name for answer in reached for name in answer["deleted"]}
@@ -52,13 +52,13 @@ def ask(cluster: JobHosts) -> Names:
 
 
 def automatic(kind: str = "job") -> str:
-    """Return a unique name, made of the time and random characters."""
+    """Generate a unique job name from the current time and a random suffix."""
     suffix = "".join(secrets.choice(LETTERS) for _ in range(5))
     return f"{time.strftime(f'{kind}-%Y%m%d-%H%M%S')}-{suffix}"
 
 
 def available_name(name: str, names: Names) -> str:
-    """Return the name for storing a new job: `name`, with a number if a deleted job had it."""
+    """Return ``name``, adding a numeric suffix if it belonged to a deleted job."""
     if name not in names.deleted:
         return name
     numbered = (f"{name}.{number}" for number in count(2))
@@ -66,19 +66,19 @@ def available_name(name: str, names: Names) -> str:
 
 
 def successor(name: str, names: Names) -> str | None:
-    """Return the last job that was started under a deleted job's name; None if there is none."""
+    """Return the latest job that reused a deleted job's name, or None."""
     if name not in names.deleted:
         return None
     return next((job for job in reversed(names.jobs) if job != name and is_named(job, name)), None)
 
 
 def is_named(job: str, name: str) -> bool:
-    """Return True if a job is stored under this name, or may have been started under it."""
+    """Return True if ``job`` equals ``name``, with or without a numeric suffix."""
     return re.fullmatch(rf"{re.escape(name)}(\.[0-9]+)?", job) is not None
 
 
 def not_found_message(name: str, names: Names) -> str:
-    """Return the error message for an unknown job, with similar names."""
+    """Build the error message for an unknown job, suggesting similar names."""
     start = "Start a job with `fab start-job --input '/path/*.txt'`."
     where = "on this cluster"
     if names.unreachable:

@@ -1,8 +1,8 @@
-"""The state of a job and what it waits for, worked out here for all commands.
+"""Determine a job's state and what it is waiting for. All commands share this logic.
 
-The state follows from each host's answer about its replica and its driver (`python -m wc state`).
-A job is only as far as its slowest part. Splits of retracted files are not part of the job: no
-number here includes them, whether or not they had been applied.
+The state is derived from each host's report on its replica and driver (`python -m wc state`), and
+reflects the slowest part of the job. All numbers exclude splits from retracted files, whether or
+not those splits had been applied.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from provision.inventory.model import Host
 from provision.reporting.formats import format_list, plural
 from wc.core.records import HostState, JobFacts, OriginFacts, StreamFacts
 
-#: In the order in which a job passes them; it ends in one of the last two.
+#: The states that a job goes through, in order. The last two are the possible final states.
 STATES = ("enqueueing", "counting", "converging", "publishing", "complete", "incomplete")
 ENDED = STATES[-2:]
 STREAM_END = "the end of the stream (now: fab end-stream)"
 
 
 class StateFigures(TypedDict):
-    """The state of a job, for programs: the fields of JobState."""
+    """The fields of JobState that appear in JSON output."""
 
     state: str
     complete: bool
@@ -37,25 +37,26 @@ class StateFigures(TypedDict):
 
 @dataclass(frozen=True)
 class JobState:
-    """A job over all replicas.
+    """A job's state across all replicas.
 
-    ``total`` and ``applied`` are numbers of splits; total is None until it is known. ``origins``:
-    {name: {"total", "applied", "dead"}}, from the replica that has most of the origin. ``dead``:
-    {dot: error}. ``silent``: {host: the reason why it, or its Redis, does not answer}.
+    - ``total`` and ``applied``: numbers of splits. ``total`` is None until it is known.
+    - ``origins``: {"total", "applied", "dead"} for each origin, from the most up-to-date replica.
+    - ``dead``: the error for each failed split.
+    - ``silent``: the error for each host that is unreachable or whose Redis server is down.
     """
 
     name: str
     state: str
     waits_for: tuple[str, ...]
-    """Pending steps, each as "somebody to do something"; none once the job has ended."""
+    """Pending steps, each worded to follow "waiting for". Empty once the job has finished."""
     origins: dict[str, dict[str, Any]]
     dead: dict[str, Any]
     silent: dict[str, str]
     missing: dict[str, int] = field(default_factory=dict)
-    """The number of splits that each replica lacks and another has."""
+    """The number of splits that each replica is missing compared with the other replicas."""
     manual_repair: bool = False
     needs_repair: bool = False
-    """True if the job cannot end until somebody types read-repair, its first pending step."""
+    """True if the job cannot finish until the user runs read-repair (the first pending step)."""
     stream: StreamFacts | None = None
 
     @property
@@ -64,7 +65,7 @@ class JobState:
 
     @property
     def headline(self) -> str:
-        """The state in a few words, for people."""
+        """A short, human-readable description of the state."""
         if not (self.stream and self.is_sending):
             return self.state
         length = f" of {self.stream['seconds']:g}" if self.stream["seconds"] else ""
@@ -112,11 +113,11 @@ def format_wait(step: str) -> str:
 
 
 def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
-    """Ask each replica's host, or each of `hosts`, about its replica and the job."""
+    """Fetch a job's state from the given hosts, or from all replica hosts by default."""
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
     answers = _ask(cluster, name, selected)
     state = job_state(name or latest(answers.values()), answers)
-    if state and state.needs_repair:  # unless that was only a commit under way
+    if state and state.needs_repair:  # check again, in case a commit was still in flight
         answering = [host for host in selected if answers[host.name]["job"]]
         for host, answer in _ask(cluster, name, answering).items():
             earlier, answers[host] = answers[host]["job"], answer
@@ -134,25 +135,25 @@ def _ask(cluster: JobHosts, name: str, selected: Iterable[Host]) -> dict[str, Ho
 
 
 def latest(answers: Iterable[HostState]) -> str:
-    """Return the name of the newest job in answers of `ask`; "" if there is none."""
+    """Return the name of the newest job in the hosts' responses, or an empty string."""
     jobs = [answer["job"] for answer in answers if answer["job"]]
     newest = max(jobs, key=lambda job: float(job["created"]), default=None)
     return str(newest["name"]) if newest else ""
 
 
 def unanswered(error: HostError) -> HostState:
-    """Return the answer that stands for a host that gave none."""
+    """Return a placeholder state for a host that did not respond."""
     return {"reachable": False, "error": error.reason, "job": None}
 
 
 def facts_of(name: str, answers: Mapping[str, HostState]) -> dict[str, JobFacts]:
-    """Return the facts of a job, by the hosts whose replica has it."""
+    """Extract a job's details from each host's response, skipping hosts without the job."""
     jobs = {host: answer["job"] for host, answer in answers.items()}
     return {host: job for host, job in jobs.items() if job and job["name"] == name}
 
 
 def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
-    """Return the state of a job, from the answers of `ask`; None if no replica has the job."""
+    """Compute a job's state from the hosts' responses. Returns None if no replica has the job."""
     if not (jobs := facts_of(name, answers)):
         return None
     origins = next(iter(jobs.values()))["origins"]
@@ -183,21 +184,21 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
                 *pending,
                 *(f"{host} to respond: {reason}" for host, reason in silent.items()),
             ]
-            reasons += _refusals(answers, jobs, silent)
+            reasons += _blocked_steps(answers, jobs, silent)
             break
     missing = drift.missing(jobs)
     is_manual = any(job.get("manual_repair") for job in jobs.values())
-    by_hand = _manual_steps(jobs, missing, silent, state) if is_manual and reasons else []
+    manual_steps = _manual_steps(jobs, missing, silent, state) if is_manual and reasons else []
     return JobState(
         name,
         state,
-        (*by_hand, *reasons),
+        (*manual_steps, *reasons),
         {o: _live(best[o]) | {"dead": best[o]["dead"]} for o in origins},
         dead,
         silent,
         missing,
         is_manual,
-        bool(by_hand),
+        bool(manual_steps),
         stream,
     )
 
@@ -205,7 +206,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
 def _manual_steps(
     jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
 ) -> list[str]:
-    """Return what only a typed read repair will do."""
+    """Return the pending steps that require the user to run read-repair."""
     if text := drift.missing_text(missing):
         return [f"`fab read-repair`: {text}"]
     if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
@@ -219,10 +220,10 @@ def _manual_steps(
 
 
 def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Merge the hosts' reasons to wait, {replica, origin or process: reason}, each once.
+    """Merge the hosts' reasons for waiting into one reason per replica, origin or process.
 
-    If a replica fails for other hosts but not for its own, as behind a partition, the reason names
-    these hosts. A replica is left out if its origin is waited for as well.
+    If a replica only fails for remote hosts, as in a partition, the reason lists those hosts. If a
+    host appears as both a replica and an origin, only the origin entry is kept.
     """
     merged = {}
     for subject in dict.fromkeys(subject for troubles in by_host.values() for subject in troubles):
@@ -240,12 +241,12 @@ def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, st
     }
 
 
-def _refusals(
+def _blocked_steps(
     answers: Mapping[str, HostState], jobs: dict[str, JobFacts], silent: dict[str, str]
 ) -> list[str]:
-    """Return why replicas refuse writes, and why drivers and workers wait, each as a pending step.
+    """Return pending steps for replicas that reject writes and for blocked drivers and workers.
 
-    Hosts of earlier versions report neither.
+    Older hosts do not report this information.
     """
     refusing = {
         host: answer["refuses"] for host, answer in answers.items() if answer.get("refuses")
@@ -259,7 +260,7 @@ def _refusals(
 
 
 def _progress(origin: OriginFacts) -> tuple[int, int, int]:
-    """Return a sort key by which a later revision wins, then a larger number of settled splits."""
+    """Return a sort key that orders by revision, then by the number of settled splits."""
     return origin.get("revision", 0), -1 if origin["total"] is None else 0, _settled(origin)
 
 
@@ -268,9 +269,9 @@ def _settled(origin: OriginFacts) -> int:
 
 
 def _live(origin: OriginFacts) -> dict[str, Any]:
-    """Return an origin's numbers of splits, without retracted ones.
+    """Return an origin's total and applied split counts, excluding retracted splits.
 
-    A host of an earlier version does not report how many of these were never applied.
+    Older hosts do not report how many retracted splits were never applied.
     """
     retracted, total = origin.get("retracted", 0), origin["total"]
     return {
@@ -301,18 +302,18 @@ def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
 def _not_equal(
     jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
 ) -> list[str]:
-    """Return what each replica lacks that others have, each as a pending step."""
+    """Return a pending step for each replica that needs to catch up."""
     reasons = [f"{host} to receive the job" for host in unaware]
     left_out = {h for job in jobs.values() for h in (job.get("outcome") or {}).get("away", ())}
     for host, job in jobs.items():
-        lacks = [
+        missing = [
             text
             for name, origin in job["origins"].items()
-            for text in _lacks(name, origin, best[name])
+            for text in _missing_from(name, origin, best[name])
         ]
-        if lacks:
+        if missing:
             without = " (the other hosts finished without it)" if host in left_out else ""
-            reasons.append(f"{host} to receive {format_list(lacks)}{without}")
+            reasons.append(f"{host} to receive {format_list(missing)}{without}")
     if not reasons and len({job["digest"] for job in jobs.values()}) > 1:
         disputed = [name for name in best if len({_digest(job, name) for job in jobs.values()}) > 1]
         subject = (
@@ -323,22 +324,22 @@ def _not_equal(
 
 
 def _digest(job: JobFacts, origin: str) -> str | None:
-    """Return an origin's digest; None from a host of an earlier version."""
+    """Return an origin's digest, or None if the host is too old to report it."""
     return job["origins"][origin].get("digest")
 
 
-def _lacks(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
-    """Describe what a replica lacks of one origin."""
+def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
+    """Describe the data that a replica is missing from one origin."""
     splits = _settled(best) - _settled(origin)
     retractions = max(best.get("retracted_total", 0), best.get("retracted", 0)) - origin.get(
         "retracted", 0
     )
-    lacks = [plural(splits, "split")] if splits > 0 else []
+    missing = [plural(splits, "split")] if splits > 0 else []
     if retractions > 0:
-        lacks.append(plural(retractions, "retraction"))
+        missing.append(plural(retractions, "retraction"))
     if origin["total"] != best["total"]:
-        lacks.append("the total split count")
-    return [f"{part} from {name}" for part in lacks]
+        missing.append("the total split count")
+    return [f"{part} from {name}" for part in missing]
 
 
 def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:

@@ -1,9 +1,8 @@
-"""Find the highest rate that a cluster keeps up with: `fab stream --rate max`.
+"""Find the highest rate that a cluster can sustain, for `fab stream --rate max`.
 
-Each trial is a short stream at a constant rate, on an open schedule. The cluster keeps up if
-injection was never held back, and if at the end of the schedule no more files were in flight than
-are due in LAG_SECONDS. The rate is doubled until one is too high; then the gap is halved until it
-is small. The answer is the highest rate that the cluster kept up with.
+Each trial is a short open-loop stream at a constant rate. A trial passes if sending was never
+blocked and at most LAG_SECONDS worth of files are still in flight at the end. The rate doubles
+until a trial fails, and a binary search then narrows down the highest passing rate.
 """
 
 from __future__ import annotations
@@ -28,10 +27,10 @@ from faultline.wc_client.hosts import JobHosts
 from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener
 
-#: Seconds of a trial; the first rate, files per second; the ratio of the gap's ends at which the
-#: search stops.
+#: The length of each trial, the initial rate in files per second, and the ratio between the upper
+#: and lower bounds at which the search stops.
 TRIAL_SECONDS, FIRST_RATE, PRECISION = 5.0, 500.0, 1.1
-#: Maximum in flight when all files are sent, in seconds of the rate.
+#: The backlog allowed at the end of a trial, in seconds' worth of input.
 LAG_SECONDS = 0.25
 
 
@@ -45,7 +44,7 @@ class Trial(TypedDict):
 def find(
     cluster: JobHosts, request: JobRequest, listener: Listener
 ) -> tuple[float, float, list[Trial]]:
-    """Return what `search` does, and all trials."""
+    """Run trials and return (highest passing rate, lowest failing rate, all trials)."""
     trials: list[Trial] = []
 
     def keeps_up(rate: float) -> bool:
@@ -59,7 +58,7 @@ def find(
 
 
 def search(keeps_up: Callable[[float], bool]) -> tuple[float, float]:
-    """Return the highest rate that was kept up with, 0 if none was, and the lowest that was not."""
+    """Return the highest passing rate (0 if none passed) and the lowest failing rate."""
     kept_up, too_much, rate = 0.0, 0.0, FIRST_RATE
     while not too_much or too_much > max(1.0, kept_up) * PRECISION:
         if keeps_up(rate):

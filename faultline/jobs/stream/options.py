@@ -1,4 +1,4 @@
-"""The options of `fab stream`: when inputs are due, and what happens if there are too many."""
+"""Validate the `fab stream` options, which set the schedule and the overload policy."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from wc.jobs.stream import POLICIES, Stream
 
 #: Inputs per second.
 RATE = number(0.001, 1_000_000)
-#: Seconds. The maximum ends a forgotten stream.
+#: A duration in seconds. The upper limit ensures that a forgotten stream eventually stops.
 DURATION = duration(0.1, 7 * 86400)
-#: Default duration in seconds of a stream that repeats its files.
+#: The default duration of a looping stream, in seconds.
 LOOP_SECONDS = 600.0
 WINDOW = duration(0.1)
 POLICY = one_of(*POLICIES)
-#: Inputs in flight, over all hosts.
+#: The limit on inputs in flight across all hosts.
 IN_FLIGHT = count(1)
 DEFAULT_IN_FLIGHT, DEFAULT_BYTES = 5000, 256 << 20
-#: Maximum inputs of a stream: hosts keep some bytes of each.
-MOST_INPUTS = 20_000_000
+#: The maximum number of inputs per stream. Hosts store a few bytes for every input.
+MAX_INPUTS = 20_000_000
 
 
 def stream_options(
@@ -45,7 +45,7 @@ def stream_options(
     window: QuantityOption = None,
     watch: str | os.PathLike[str] | None = None,
 ) -> Stream:
-    """Return the checked options, without a start time. Raises UsageError."""
+    """Validate the options and return a stream with no start time yet. Raises UsageError."""
     if watch:
         if (rate, ramp, batch) != (None, None, None) or loop or poisson:
             raise UsageError(
@@ -74,10 +74,10 @@ def stream_options(
     if seed is not None and not poisson:
         raise UsageError("--seed requires --poisson. Without it, the schedule is not random.")
     length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
-    if max(first, last) * length > MOST_INPUTS:
+    if max(first, last) * length > MAX_INPUTS:
         raise UsageError(
             f"This stream would send up to {max(first, last) * length:,.0f} files, but the limit "
-            f"is {MOST_INPUTS:,}. Choose a lower rate or a shorter --duration."
+            f"is {MAX_INPUTS:,}. Choose a lower rate or a shorter --duration."
         )
     schedule = Schedule(
         begins=0.0,
@@ -101,12 +101,12 @@ def stream_options(
 
 
 def rescheduled(stream: Stream, **changes: float) -> Stream:
-    """Return a stream with other fields in its schedule."""
+    """Return a copy of a stream with the given changes to its schedule."""
     return replace(stream, schedule=replace(stream.schedule, **changes))
 
 
 def as_stream(inventory: Inventory, request: JobRequest, stream: Stream) -> JobRequest:
-    """Return the request for a stream with these options. Raises UsageError."""
+    """Turn a job request into a stream request. Raises UsageError."""
     workers = inventory.workers
     if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
         raise UsageError(
@@ -115,5 +115,5 @@ def as_stream(inventory: Inventory, request: JobRequest, stream: Stream) -> JobR
         )
     if request.tokenizer != "tweets-csv":
         return dataclasses.replace(request, stream=stream)
-    tweets = stream.schedule.batch  # the unit is a batch of tweets
+    tweets = stream.schedule.batch  # each input is a batch of tweets
     return dataclasses.replace(request, stream=rescheduled(stream, batch=1), records=tweets)

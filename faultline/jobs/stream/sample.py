@@ -1,4 +1,4 @@
-"""The sample job: a stream that repeats a sample text (wc/inputs/sample.py), with manual repair."""
+"""The sample job, which streams sample text (wc/inputs/sample.py) and uses manual repair."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
 
-#: Files a second, which take about a fifth of a core, and the length in seconds.
+#: The rate in files per second (about 20% of one core), and the duration in seconds.
 RATE, SECONDS = 8, 150
 NAME = re.compile(r"sample-(\d+)")
 
 
 def running(cluster: JobHosts) -> str:
-    """Return the name of the latest sample if it has not ended, else "". Raises HostError."""
+    """Return the name of the running sample job, or an empty string. Raises HostError."""
     for name in reversed([name for name in job_names.ask(cluster).jobs if NAME.fullmatch(name)]):
-        if "/.sample/" in finding.require(cluster, name).input:  # else a user chose the name
+        if "/.sample/" in finding.require(cluster, name).input:  # skip user jobs with such names
             state = job_state(name, answers := ask(cluster, name))
             # A finished sample looks unfinished while a replica that lost it is being repaired.
             jobs = [job for host, job in facts_of(name, answers).items() if host in job["origins"]]
@@ -35,9 +35,9 @@ def running(cluster: JobHosts) -> str:
 
 
 def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
-    """Start a sample with these options. Returns its specification. Raises JobError, HostError."""
+    """Start a sample job and return its specification. Raises JobError or HostError."""
     origins = cluster.inventory.origins
-    # The text is in a host's own folder, which other machines do not see.
+    # The text is written to a host's own directory, which other machines cannot see.
     shared = request.shared and abilities(cluster.inventory).is_local
     writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
     written = cluster.on_all(lambda h: cluster.ask(h, "sample", "--files", str(files)), writers)
@@ -56,7 +56,7 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
 
 
 def lines(spec: JobSpec) -> list[str]:
-    """Say what has begun, and what to type next."""
+    """Describe the new sample job and suggest what to run next."""
     manual = ["Automatic repair is off for this job. Run `fab read-repair` if replicas diverge."]
     return [
         f"job {spec.name}: started, will run for {SECONDS} s",

@@ -1,7 +1,7 @@
-"""Start a stream: plan, prepare and activate, like another job (jobs/planning/submission.py).
+"""Start a stream, using the same steps as for any job (see jobs/planning/submission.py).
 
-Hosts take turns in sending files. A host without files leaves its turns out, so the others have to
-take theirs sooner.
+Hosts take turns sending files. A host with no files skips its turns, so the other hosts must send
+faster to maintain the requested rate.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sized
 from dataclasses import replace
 
 from faultline.jobs.planning import submission
-from faultline.jobs.planning.specifying import JobRequest, require_good_name, specify
+from faultline.jobs.planning.specifying import JobRequest, require_valid_name, specify
 from faultline.jobs.state import finding, job_names
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream.options import rescheduled
@@ -23,9 +23,9 @@ from wc.jobs.stream import Stream
 def start(
     cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> JobSpec:
-    """Start a stream. Returns its specification. Raises JobError, HostError.
+    """Start a stream and return its specification. Raises JobError or HostError.
 
-    ``report`` is called with a description of each step that takes long.
+    ``report`` is called with a message for each slow step.
     """
     stream = request.stream
     assert stream  # noqa: S101 - narrows the type
@@ -40,15 +40,15 @@ def start(
     request = replace(request, stream=at_full_rate(stream, shares))
     spec = specify(cluster.inventory, request, shares)
     job = submission.submission(spec, shares)
-    submission.prepare_silent(cluster, job, names)
+    submission.prepare_unreachable(cluster, job, names)
     results_or_raise(submission.prepare(cluster, job, spec.origins))
     results_or_raise(submission.activate(cluster, spec))
     return spec
 
 
 def _require_free(cluster: JobHosts, name: str) -> None:
-    """Raise JobError if a job has this name."""
-    require_good_name(name)
+    """Raise JobError if the name is invalid or already in use."""
+    require_valid_name(name)
     if existing := finding.find(cluster, name):
         raise JobError(
             f"Job {existing.name!r} already exists. Choose another --name, or run "
@@ -57,14 +57,13 @@ def _require_free(cluster: JobHosts, name: str) -> None:
 
 
 def _require_watchable(cluster: JobHosts, folder: str) -> None:
-    """Raise HostError unless the host that will watch the folder can do so: the first by name."""
+    """Raise HostError if the first host (in name order) cannot watch the directory."""
     watcher = min(cluster.inventory.origins, key=lambda host: host.name)
     cluster.ask(watcher, "check-folder", "--folder", folder)
 
 
 def at_full_rate(stream: Stream, shares: Mapping[str, Sized]) -> Stream:
-    """Return a stream's options with the rate at which the hosts that have files send as many as
-    all hosts would."""
+    """Scale up a stream's rate to compensate for hosts that have no files to send."""
     senders = sum(len(share) > 0 for share in shares.values())
     factor = len(shares) / senders if senders else 1.0
     rate, ramp_rate = stream.schedule.rate, stream.schedule.ramp_rate

@@ -1,4 +1,4 @@
-"""Summarise a stream, in figures and in words."""
+"""Compute and format a stream's final statistics."""
 
 from __future__ import annotations
 
@@ -18,14 +18,18 @@ from wc.jobs.spec import JobSpec
 
 
 class StreamFigures(TypedDict, total=False):
-    """The figures of a stream.
+    """A stream's final statistics.
 
-    ``complete``: false if files were given up or dropped. ``files``: the number committed;
-    ``shed``: dropped; ``unsent``: due after the stream's end. ``seconds``: from the first to the
-    last commit. ``rate``: files per second, over the time in which files were due. ``waited``: the
-    longest time for which a host held injection back, in seconds. ``latency``: percentiles of the
-    whole, and the 99th of each part, in ms. ``recoveries``: from faults (runs/recovery.py).
-    All figures lack the hosts in ``unmeasured``; ``missing`` has the reasons of the silent ones.
+    - ``complete``: False if any files failed or were dropped.
+    - ``files``, ``shed`` and ``unsent``: how many files were committed, dropped, or not yet due
+      when the stream ended.
+    - ``seconds``: the time from the first commit to the last.
+    - ``rate``: files per second during the sending period.
+    - ``waited``: the most time that any host spent blocked from sending, in seconds.
+    - ``latency``: end-to-end percentiles and the p99 for each stage, in milliseconds.
+    - ``recoveries``: how the stream recovered from each fault (see runs/recovery.py).
+    - ``unmeasured``: the hosts excluded from these statistics.
+    - ``missing``: the error for each host that did not respond.
     """
 
     complete: bool
@@ -84,9 +88,9 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
 
 
 def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
-    """Return the length of the time in which files were due.
+    """Return the length of the sending period, in seconds.
 
-    Hosts record once a second, so its end is taken from the schedule where that says it.
+    Hosts only take a measurement once per second, so the schedule is used where it is more precise.
     """
     assert spec.stream  # noqa: S101 - narrows the type
     stream, schedule = spec.stream, spec.stream.schedule
@@ -96,13 +100,13 @@ def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
         lengths.append(schedule.seconds)
     if not (stream.watch or schedule.ramp_seconds or schedule.poisson):
         due = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
-        senders = sum(number > 0 for number in due)  # each has an equal part of the rate
+        senders = sum(number > 0 for number in due)  # they all send at the same rate
         lengths.append(sum(due) * len(spec.origins) / (max(1, senders) * schedule.rate))
     return max(0.0, min(lengths))
 
 
 def _active(rows: Sequence[Row], counter: str) -> Iterable[Row]:
-    """Yield the rows between which a counter grew."""
+    """Yield the rows immediately before and after each increase in a counter."""
     for before, row in pairwise(rows):
         if row[counter] > before.get(counter, 0):
             yield before
@@ -110,7 +114,7 @@ def _active(rows: Sequence[Row], counter: str) -> Iterable[Row]:
 
 
 def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
-    """Summarise how a stream ended, in a few lines."""
+    """Format the summary of a finished stream."""
     latency = result["latency"]
     state = "ended early" if result["unsent"] else "complete"
     state = state if result["complete"] else "incomplete"

@@ -1,6 +1,6 @@
-"""Show the progress of a stream: a few lines in place on a terminal, a line at times elsewhere.
+"""Show a stream's progress as a live display, or as periodic lines if output is redirected.
 
-Each host's driver measures once a second (wc/stream/recorder.py).
+Each host's driver takes a measurement once per second (see wc/stream/recorder.py).
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from provision.connect.hosts import divided
 from provision.reporting.formats import format_size, plural
 from wc.jobs.spec import JobSpec
 
-#: Seconds between two checks for faults in force, and between two lines.
+#: The intervals between checks for active faults and between progress lines, in seconds.
 FAULTS_SECONDS, LINE_SECONDS = 3.0, 5.0
-#: Names of backpressure, by the minimum part of the time for which injection was held back.
+#: Backpressure levels, as (minimum fraction of time that sending was blocked, label).
 PRESSURE = ((0.5, "high"), (0.1, "low"), (0.0, "none"))
 #: Maximum number of faults on the screen.
 SHOWN_FAULTS = 3
 
 
 class StreamView:
-    """The latest figures of a stream with this specification."""
+    """Tracks and formats a stream's latest measurements."""
 
     def __init__(self, spec: JobSpec) -> None:
         assert spec.stream  # noqa: S101 - narrows the type
@@ -39,7 +39,7 @@ class StreamView:
         self.faults: list[tuple[str, ActiveFault]] = []
 
     def update(self, progress: Progress) -> bool:
-        """Take over new samples. Returns True if there were any."""
+        """Store new samples, and return True if there were any."""
         has_new_samples, self._notice = False, repair_notice(progress)
         for host, origin in progress.origins.items():
             sample, samples = origin.get("sample"), self._samples.setdefault(host, [])
@@ -50,12 +50,15 @@ class StreamView:
         return has_new_samples
 
     def figures(self) -> dict[str, Any]:
-        """Return the current figures.
+        """Return the current measurements.
 
-        "in", "out" and "shed" are files per second, "lag" is in files, "oldest" in seconds.
-        Percentiles of the latency are in ms, or None. "pressure" is a part of the time, "workers" a
-        number, "memory" the bytes of the largest Redis. "waits": why a host sends nothing,
-        or "".
+        - "in", "out" and "shed": rates in files per second.
+        - "lag" and "oldest": the number of files in flight, and the oldest file's age in seconds.
+        - "p50" to "max": latency percentiles in milliseconds, or None.
+        - "pressure": the fraction of time that sending was blocked.
+        - "workers": the number of workers.
+        - "memory": the memory used by the largest Redis server, in bytes.
+        - "waits": the reason a host is not sending, or an empty string.
         """
         pairs = [samples for samples in self._samples.values() if len(samples) == 2]
         latest = [samples[-1] for samples in self._samples.values() if samples]
@@ -90,7 +93,7 @@ class StreamView:
         return f"{passed:.0f} s of {schedule.seconds:g} s"
 
     def line(self) -> str:
-        """Return one line, without faults."""
+        """Format a one-line progress report, which does not include faults."""
         now = self.figures()
         parts = [f"{now['in']:,.0f}/s in", f"{now['out']:,.0f}/s out"]
         if now["shed"]:
@@ -102,7 +105,7 @@ class StreamView:
         return f"{self._progress()}: {', '.join(parts)}"
 
     def lines(self) -> list[str]:
-        """Return a few lines of up to 80 characters."""
+        """Format the live display for an 80-column terminal."""
         now = self.figures()
         shed = f"   shed {now['shed']:,.0f}/s" if self._stream.policy == "shed" else ""
         name = next(name for minimum, name in PRESSURE if now["pressure"] >= minimum)
@@ -146,7 +149,7 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
 
         yield print_line
         return
-    from rich.console import Console  # noqa: PLC0415 - only where it is shown in place
+    from rich.console import Console  # noqa: PLC0415 - only needed on a terminal
     from rich.live import Live  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 

@@ -1,4 +1,4 @@
-"""Failed calls to each replica, summed over all hosts, for `status`."""
+"""Count failed calls to each replica across all hosts, for `status`."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from typing import Any
 from provision.reporting.formats import plural
 from wc.core.records import HostState
 
-#: Seconds; an error that last happened longer ago is only in the JSON.
+#: Errors older than this only appear in the JSON output.
 SHOWN_SECONDS = 60.0
 
 
 def errors(states: Iterable[HostState]) -> dict[str, dict[str, dict[str, Any]]]:
-    """Return {replica: {kind: {"count", "text": of the last error, "seconds_ago"}}}.
+    """Sum the hosts' error counts into {replica: {kind: {"count", "text", "seconds_ago"}}}.
 
-    A kind is the code of the server's error, `protocol` or `no answer`. A host of an earlier
-    version counts none.
+    The kind is a Redis error code, `protocol` or `no answer`. "text" and "seconds_ago" describe the
+    most recent error. Older hosts do not count errors.
     """
     total: dict[str, dict[str, dict[str, Any]]] = {}
     for state in states:
@@ -29,9 +29,9 @@ def errors(states: Iterable[HostState]) -> dict[str, dict[str, dict[str, Any]]]:
 
 
 def error_lines(status: Mapping[str, Any]) -> list[str]:
-    """Describe recent errors, in a line for each replica and kind.
+    """Format recent errors, with one line per replica and kind of error.
 
-    A line says if the replica works again: it answers, takes writes, and is cut off from no host.
+    A replica is marked as recovered if it accepts writes and every host can reach it.
     """
     works = {
         name: replica["reachable"]

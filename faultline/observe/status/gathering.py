@@ -1,4 +1,4 @@
-"""The status of the whole cluster: processes, replicas, the job, faults, reachability."""
+"""Gather the status of the cluster's processes, replicas, job, faults and network links."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ from wc.core.records import HostState, Snapshot, StreamFacts
 
 
 class HostStatus(TypedDict):
-    """``not_ready``: {program of the user's own: reason}. ``idle``: it should run no process."""
+    """The status of one host.
+
+    ``not_ready`` maps user programs to the reason they are not ready. ``idle`` is true if the host
+    is not configured to run any processes.
+    """
 
     address: str
     processes: list[dict[str, Any]]
@@ -30,7 +34,11 @@ class HostStatus(TypedDict):
 
 
 class ReplicaStatus(TypedDict):
-    """``applied``: splits of the job. ``missing``: those that only other replicas have."""
+    """The status of one replica.
+
+    ``applied`` is the number of the job's splits on this replica, and ``missing`` is the number
+    found only on other replicas.
+    """
 
     reachable: bool
     applied: int
@@ -45,7 +53,7 @@ class ReplicaStatus(TypedDict):
 
 
 class JobStatus(StateFigures):
-    """The fields of JobState, and the sums of all hosts. ``repair``: auto or manual."""
+    """A job's state, with totals from all hosts. ``repair`` is either "auto" or "manual"."""
 
     name: str
     total: int | None
@@ -61,14 +69,17 @@ class JobStatus(StateFigures):
 
 
 class Status(TypedDict):
-    """The fields of HostState (wc/core/records.py), over all hosts.
+    """The cluster's status, combining every host's HostState (see wc/core/records.py).
 
-    ``servers``: those of a replica that has several, as seen from the host that reaches most of
-    their Sentinels: {"host", "role": primary, replica, away, or unknown while no primary answers,
-    "lag": bytes that it is behind, "sentinel": whether its Sentinel answers}. ``converged``: all
-    replicas answered and hold the same; ``in_step``: none misses a split of a job that counts.
-    ``faults``: those in force. ``reachability``: {from: {to: bool}}, as measured by the workers'
-    user of each host that answers.
+    - ``servers``: the servers in a multi-server replica, as seen by the host that can reach the
+      most Sentinels. Each entry has "host", "role", "lag" (in bytes) and "sentinel" (whether its
+      Sentinel responds). The role is "primary", "replica" or "away", or "unknown" if no primary
+      responds.
+    - ``converged``: True if all replicas responded and have the same data.
+    - ``in_step``: True if the job is still counting and no replica is missing a split.
+    - ``faults``: the active faults.
+    - ``reachability``: {source: {destination: bool}}, measured as the worker user on each reachable
+      host.
     """
 
     cluster: str
@@ -89,14 +100,14 @@ class Status(TypedDict):
 
 
 def gather(cluster: JobHosts, job: str = "") -> Status:
-    """Return the status, with the named or latest job."""
+    """Fetch the cluster's status, including the given job or the latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))
     return compose(inventory, answers)
 
 
 def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -> Status:
-    """Return the status from each host's snapshot."""
+    """Combine the hosts' snapshots into the cluster's status."""
     hosts: dict[str, HostStatus] = {}
     states: dict[str, HostState] = {}
     faults: list[dict[str, Any]] = []
@@ -150,11 +161,12 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
             for host in inventory.redis_hosts
             if (kept := states[host.name].get("checkpoints"))
         },
-        # While a job counts, digests differ by the commits between the readings of two hosts.
+        # Digests cannot be compared while a job is counting, because commits arrive between reading
+        # one host and the next.
         "in_step": bool(job and job["state"] in ("enqueueing", "counting"))
         and all(replica["missing"] == 0 for replica in replicas.values()),
         "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
-        # A host of an earlier version does not say which jobs it cannot read.
+        # Older hosts do not report unreadable jobs.
         "unreadable": {j: w for s in states.values() for j, w in s.get("unreadable", {}).items()},
         "planning": max(state.get("planning") or 0 for state in states.values()) or None,
         "errors": errors(states.values()),
@@ -186,7 +198,7 @@ def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
 
 
 def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
-    """Return the job's status over all replicas."""
+    """Return the job's status across all replicas."""
     job_status = job_state(name, states)
     if job_status is None:
         return None

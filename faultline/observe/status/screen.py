@@ -1,8 +1,8 @@
-"""The status of the cluster on one screen, for a terminal.
+"""Fit the cluster's status on one terminal screen.
 
-It begins with what changes during a job: the job, the replicas, the workers, and faults. Of
-processes it names only those that do not run, or were restarted. If lines are too many, the longest
-parts give way.
+The sections that change most come first: the job, replicas, workers and faults. Processes are only
+listed if they are down or have restarted. If the output is too tall, the longest sections are
+truncated.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from faultline.wc_client.drift import repair_texts
 from provision.reporting.formats import columns, format_size, format_times, short_digest
 from provision.reporting.output import with_program_name
 
-#: Maximum number of reasons to wait on the screen.
+#: The maximum number of pending steps to show.
 SHOWN_REASONS = 3
-#: Lines of the screen that the typed command and the next prompt take.
+#: The number of lines reserved for the command and the next prompt.
 PROMPT_LINES = 2
 
 
 def render(status: Status, height: int = 24) -> RenderableType:
-    sections = (_job, _replicas, _workers, _faults, _troubles, _processes)
+    sections = (_job, _replicas, _workers, _faults, _problems, _processes)
     parts = [lines for section in sections if (lines := section(status))]
     room, sizes = height - PROMPT_LINES, [len(lines) for lines in parts]
     while sum(sizes) > room and max(sizes) > 2:
@@ -92,7 +92,7 @@ def _workers(status: Status) -> list[Text]:
 
 
 def _faults(status: Status) -> list[Text]:
-    """Return a line for each fault. A partition, which several hosts have, takes one."""
+    """Format one line per fault, combining the hosts involved in a partition."""
     rows: dict[str, tuple[str, list[str]]] = {}
     for fault in status["faults"]:
         left = "stale" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
@@ -103,18 +103,18 @@ def _faults(status: Status) -> list[Text]:
     return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
 
 
-def _troubles(status: Status) -> list[Text]:
+def _problems(status: Status) -> list[Text]:
     matrix = status["reachability"].items()
     cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
     texts = [f"blocked links: {', '.join(cuts)}"] if cuts else []
     errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
     texts += [f"checkpoint failed on {host}: {error}" for host, error in errors.items() if error]
     texts += status["unreadable"].values()
-    return tables.silent_hosts(status) + [_line(text, "red") for text in texts]
+    return tables.unreachable_warning(status) + [_line(text, "red") for text in texts]
 
 
 def _processes(status: Status) -> list[Text]:
-    """Return a line for each host with something to tell, or one for all."""
+    """Format a line for each host with something to report, or a single all-clear line."""
     lines = []
     for name, host in status["hosts"].items():
         processes = host["processes"]

@@ -1,4 +1,4 @@
-"""Ask a host for its snapshot (provision/agent/snapshot.py): once, or again and again."""
+"""Fetch or stream status snapshots from a host (see provision/agent/snapshot.py)."""
 
 from collections.abc import Iterator
 from dataclasses import asdict
@@ -16,12 +16,12 @@ from provision.host.supervisord.processes import of_infos
 from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
 
-#: Time limit for a connection while snapshots follow each other: a slower link counts as cut.
+#: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
 
 
 def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
-    """Return a host's snapshot, with the named or latest job. Raises ConnectorError."""
+    """Fetch a host's snapshot, including the given job or the latest job. Raises ConnectorError."""
     host = connector.host
     with agent.unless_unprovisioned():
         raw = agent.call(connector, inventory.folder(host), _request(inventory, host, job, 0))
@@ -34,7 +34,7 @@ def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
 
 
 def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Snapshot]:
-    """Yield a host's snapshots at this interval. Raises ConnectorError."""
+    """Yield a host's snapshots at the given interval. Raises ConnectorError."""
     host, request = connector.host, _request(inventory, connector.host, "", seconds)
     for raw in agent.follow(connector, inventory.folder(host), request):
         yield _parse(inventory, host, raw)
@@ -47,7 +47,7 @@ def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSn
         format=FORMAT,
         job=job,
         probe=reachability.probe(inventory, host, seconds),
-        # To ask programs each second would fill their logs.
+        # Checking readiness every second would flood the programs' logs.
         ready=AwaitReady(checks={} if every else own_checks(inventory, host)),
         every=every,
     )

@@ -1,4 +1,4 @@
-"""The status of the cluster as tables for people."""
+"""Format the cluster's full status as tables."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NO_SUPERVISORD = "supervisord is not running. Run `fab provision`."
 
 
 def render(status: Status) -> RenderableType:
-    """Return the whole status: hosts, replicas, job, faults, and one line that sums up."""
+    """Render the hosts, replicas, job and faults, followed by a summary line."""
     parts: list[RenderableType] = [_hosts(status)]
     if status["replicas"]:
         parts.append(_replicas(status))
@@ -57,13 +57,13 @@ def render(status: Status) -> RenderableType:
         )
     parts += [_text(line) for line in error_lines(status)]
     parts += [_text(reason, style="red") for reason in status["unreadable"].values()]
-    parts += silent_hosts(status)
+    parts += unreachable_warning(status)
     parts.append(verdict(status))
     return Group(*parts)
 
 
-def silent_hosts(status: Status) -> list[Text]:
-    """Name the hosts without an answer, of which the tables show less than there may be."""
+def unreachable_warning(status: Status) -> list[Text]:
+    """Warn that the status may be incomplete if any hosts did not respond."""
     silent = [name for name, host in status["hosts"].items() if host["error"]]
     text = (
         f"No response from {format_list(silent)}. Some faults and blocked links may not be shown."
@@ -117,7 +117,7 @@ def _replicas(status: Status) -> Table:
             continue
         role = redis.get("role", "")
         role = "" if role == "master" else role  # independent replicas all have this role
-        if reason := replica["refuses"] or replica["error"]:  # shown above its figures
+        if reason := replica["refuses"] or replica["error"]:  # shown in an extra row
             table.add_row(name, _text(f"error: {reason}", style="red"))
         table.add_row(
             name,
@@ -132,7 +132,7 @@ def _replicas(status: Status) -> Table:
 
 
 def raft_lines(status: Status) -> list[Text]:
-    """Name the leader of a replica that is a Raft cluster, and the nodes that take no part."""
+    """Show the leader and any unavailable nodes for each replica that is a Raft cluster."""
     servers = [replica["redis"] or {} for replica in status["replicas"].values()]
     return [_raft_line(server["raft"]) for server in servers if server.get("raft")]
 
@@ -179,7 +179,7 @@ def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
     for name, figures in repairs.items():
         if figures["missing"]:
             part = f"{name} copied {format_size(figures['bytes'])}"
-            if figures["copied"]:  # else only sums of splits
+            if figures["copied"]:  # zero if only compacted totals were copied
                 part += f" ({plural(figures['copied'], 'split')})"
             if figures["dropped"]:
                 part += f", deferred {figures['dropped']:,} to later rounds"
@@ -188,7 +188,7 @@ def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
 
 
 def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
-    """Describe a host's latest checkpoint, and how many in its history failed."""
+    """Describe a host's latest checkpoint and any recent checkpoint failures."""
     taken = [checkpoint for checkpoint in history if not checkpoint["error"]]
     failed = [checkpoint for checkpoint in history if checkpoint["error"]]
     parts = [
@@ -244,7 +244,7 @@ def verdict(status: Status) -> Text:
 
 
 def headline(status: Status) -> Text:
-    """Sum up the job and its replicas, or the user's own programs, in one line."""
+    """Summarize the job and its replicas, or the user's programs, on one line."""
     if not status["replicas"]:
         return _readiness(status["hosts"])
     job = status["job"]
@@ -267,7 +267,7 @@ def headline(status: Status) -> Text:
 
 
 def _readiness(hosts: dict[str, HostStatus]) -> Text:
-    """Sum up a cluster that has only the user's own programs."""
+    """Summarize readiness for a cluster that only runs user programs."""
     silent = [
         name
         for name, host in hosts.items()

@@ -1,1 +1,1 @@
-"""Draw a recorded run as a picture and as an interactive page. Runs on the controller."""
+"""Draw a recorded run as an image and as an interactive page. Runs on the controller."""

@@ -1,7 +1,7 @@
-"""The content of a timeline, for the picture and the page: panels above each other with a common
-axis of time, and events by host. Pure functions.
+"""Lay out a timeline for both the PNG and HTML renderers.
 
-Times are seconds since the start of the run.
+A timeline shows each host's events above a stack of panels that share a time axis. Times are in
+seconds since the start of the run.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from faultline.faults.table import KINDS
 from faultline.observe.timeline.reading import Timeline
 
 NAN = float("nan")
-# Colours that also colour-blind people tell apart (Okabe and Ito, 2008).
+# A colorblind-safe palette (Okabe and Ito, 2008).
 BLUE, ORANGE, GREEN, RED = "#0072B2", "#E69F00", "#009E73", "#D55E00"
 PINK, SKY, YELLOW, GREY, BLACK = "#CC79A7", "#56B4E9", "#F0E442", "#888888", "#222222"
 
 
 @dataclass(frozen=True)
 class Line:
-    """A column of samples.csv. Its values are divided by `unit`."""
+    """A line that plots one column of samples.csv, divided by ``unit``."""
 
     column: str
     label: str
@@ -86,7 +86,7 @@ HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
 
 
 def panels(timeline: Timeline) -> list[Panel]:
-    """Return the panels that have data, without lines that have none."""
+    """Return the panels to draw, omitting lines and panels that have no data."""
     columns = timeline.columns
     with_data = []
     for panel in (
@@ -113,7 +113,7 @@ def _by_host(title: str, columns: Iterable[str], prefix: str, unit: float = 1.0)
 
 @dataclass(frozen=True)
 class Mark:
-    """Marker style for events without duration."""
+    """The marker style for an instantaneous event."""
 
     label: str
     colour: str
@@ -133,7 +133,7 @@ MARKS = {
     "alike": Mark("replicas converged", PINK, "P", "cross"),
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
-#: Colours by the effect of a fault, and by the kind of another event.
+#: Band colors, keyed by effect for faults and by kind for other events.
 BANDS = {
     "slows": ORANGE,
     "freezes": YELLOW,
@@ -154,7 +154,7 @@ def mark(event: Mapping[str, Any]) -> Mark:
 
 
 def colour(kind: str) -> str:
-    """Return the colour for the bands of a kind."""
+    """Return the band color for a kind of event."""
     return BANDS.get(KINDS[kind].effect if kind in KINDS else kind, GREY)
 
 
@@ -163,13 +163,13 @@ def _is_kill(event: Mapping[str, Any]) -> bool:
 
 
 def kills(timeline: Timeline) -> list[float]:
-    """Return the times of kills."""
+    """Return the times at which processes were killed."""
     moments = (event for event in timeline.events if event["until"] is None)
     return [event["at"] for event in moments if _is_kill(event)]
 
 
 def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
-    """Return (colour, from, to) of faults that last. Overlapping ones of a kind are one band."""
+    """Return a (color, start, end) band per fault, merging overlapping faults of the same kind."""
     by_kind: dict[str, list[list[float]]] = defaultdict(list)
     for event in timeline.events:
         spans = by_kind[event["kind"]]
@@ -184,19 +184,20 @@ def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
 
 @dataclass(frozen=True)
 class Label:
-    """An event that lasts, with its text, in a lane where it covers no other."""
+    """A labeled event bar, placed in a lane where it does not overlap other bars."""
 
     event: Mapping[str, Any]
     lane: int
     text_at: float
-    """The begin of the event, or its end if it is shorter than its text."""
+    """The position of the text: the start of the bar, or its end if the text does not fit inside.
+    """
     is_before: bool
-    """True if the text is before that time, because there is no room after it."""
+    """True if the text goes to the left of ``text_at`` because there is no room on the right."""
 
 
 @dataclass(frozen=True)
 class Lanes:
-    """The panel of events: for each host a lane with marks, and below it lanes with labels."""
+    """The layout of the event panel. Each host has a marker lane, followed by lanes for bars."""
 
     first: dict[str, int]
     labels: list[Label]
@@ -204,13 +205,13 @@ class Lanes:
 
 
 def lanes(timeline: Timeline, character: float) -> Lanes:
-    """Return the panel of events. `character`: the width of a character, as a part of the axis."""
+    """Lay out the event panel. ``character`` is a character's width as a fraction of the axis."""
     first: dict[str, int] = {}
     labels: list[Label] = []
     count = 0
     for host in timeline.hosts:
         first[host] = count
-        free: list[float] = []  # the time from which each lane is free
+        free: list[float] = []  # when each lane becomes free
         for event in timeline.events:
             if event["host"] != host or event["until"] is None:
                 continue
@@ -229,9 +230,9 @@ def lanes(timeline: Timeline, character: float) -> Lanes:
 
 
 def steps(line: Line, timeline: Timeline) -> tuple[list[float], list[float]]:
-    """Return the end and the height of each step of a line; the height is NaN where not measured.
+    """Return the x and y coordinates for a step plot, using NaN for missing measurements.
 
-    The first point is the beginning of the first step.
+    The first point marks the start of the first step. Every other point marks the end of a step.
     """
     ends = [float(end or 0) for end in timeline.columns["second"]]
     values = [

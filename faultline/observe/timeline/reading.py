@@ -1,4 +1,4 @@
-"""Read a run's folder for its timeline. Times are seconds since the start of the run."""
+"""Load timeline data from a run's directory. Times are in seconds since the start of the run."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 from faultline.runs.folder import Run
 from provision.reporting.formats import format_duration, plural
 
-#: Most characters of a finding: one line of the picture.
+#: The maximum length of a finding, so that it fits on one line of the image.
 FINDING = 150
 
 
@@ -21,18 +21,18 @@ FINDING = 150
 class Timeline:
     title: str
     axis: str
-    """The title of the axis of time."""
+    """The label for the time axis."""
     length: float
     hosts: list[str]
     columns: dict[str, list[float | None]]
     """The columns of samples.csv."""
     events: list[dict[str, Any]]
     finding: str = ""
-    """The reason of a verdict that is not valid."""
+    """The reason for an invalid or unknown verdict."""
 
 
 def read(run: Run) -> Timeline:
-    """Read a run. Call it within `Runs.as_owner`."""
+    """Load a run's timeline. Call this inside `RunFolders.as_owner`."""
     facts = run.facts
     start, length = facts["start"], facts["end"] - facts["start"]
     columns: dict[str, list[float | None]] = defaultdict(list)
@@ -40,7 +40,7 @@ def read(run: Run) -> Timeline:
         for row in csv.DictReader(samples):
             for name, value in row.items():
                 columns[name].append(float(value) if value else None)
-    if facts["kind"] == "job":  # all inputs arrive at its start, and this peak would hide the rest
+    if facts["kind"] == "job":  # all inputs arrive at once, and that spike would dwarf the rest
         columns.pop("in", None)
     events = [json.loads(line) for line in (run.path / "events.jsonl").read_text().splitlines()]
     for event in events:
