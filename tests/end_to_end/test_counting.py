@@ -59,14 +59,15 @@ def test_count(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> 
     shown = cluster.fab("count", *given).stdout
     assert "kjv on h1: complete, " in shown
     assert f"{bible.counts['the']:,} │ the " in shown
-    assert "in no counted file (the job is complete): '', 'the lord'" in shown
+    assert "job is complete" in shown
+    assert "no occurrences of (empty word) or 'the lord'" in shown
 
 
 @pytest.mark.parametrize(
     ("given", "said"),
     [
-        ([], "--words is missing: name the words"),
-        (["--words", " "], "--words is missing: name the words"),
+        ([], "--words is missing"),
+        (["--words", " "], "--words is missing"),
         (["--words", "a", "--job", "nope"], "no job 'nope' on this cluster"),
     ],
 )
@@ -109,7 +110,8 @@ def test_publishing_the_most_frequent_words_only(cluster: TestCluster, bible: Co
     answer = cluster.json("count", "--job", "some", "--words", " ".join([*asked, "zebra-stripe"]))
     assert answer["words"] == [*([word, bible.counts[word]] for word in asked), ["zebra-stripe", 0]]
     shown = cluster.fab("start-job", "--name", "some", "--top", "0").stdout
-    assert f"the {some} most frequent of {words:,} words; `fab count --words` gives any" in shown
+    assert f"top {some:,} of {words:,} words" in shown
+    assert "`fab count --words`" in shown
     replicas = cluster.json("status", "--job", "some")["replicas"].values()
     extent = {"words": some, "distinct": words, "limit": some}
     assert [replica["extent"] for replica in replicas] == [extent] * len(replicas)
@@ -126,7 +128,7 @@ def test_publishing_the_most_frequent_words_only(cluster: TestCluster, bible: Co
     client.zrem(key, beyond, last)
     poll(lambda: client.zscore(key, last) == count)
     shown = cluster.fab("verify", "--job", "some").stdout
-    assert f"in the published sorted set of the {some} most frequent" in shown
+    assert f"published sorted set (top {some:,} words)" in shown
 
 
 def test_status(cluster: TestCluster, counted: dict[str, Any]) -> None:

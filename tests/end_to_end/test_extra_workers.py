@@ -83,7 +83,7 @@ def test_they_count_while_the_driver_asks_for_them(one: TestCluster, folder: Pat
     # Given nobody who asks for more workers. Expect none, and nothing amiss
     assert changed(one) == 0
     assert "worker-1" not in shown(one)
-    assert "does not run" in one.fab("kill-worker", "--worker", "1", code=1).stderr
+    assert "is not running" in one.fab("kill-worker", "--worker", "1", code=1).stderr
     # If the driver asks for more than there may be
     with request_workers(one, 9):
         poll(lambda: workers(one).keys() == ALWAYS | EXTRA)
@@ -122,10 +122,10 @@ def test_nobody_else_can_ask(one: TestCluster) -> None:
             "stdout_capture_maxbytes = 1KB\nstdout_logfile = NONE\nstderr_logfile = NONE\n"
         )
     one.connector("h1").run(f"{supervisorctl(str(one.folder('h1')))} update")
-    poll(lambda: "ignored, from foreign: 'workers 3'" in log(one, "scaler"))
+    poll(lambda: "ignored a message from foreign: 'workers 3'" in log(one, "scaler"))
     driver = Path(f"/proc/{one.programs('h1')['driver']}/fd/1")
     driver.write_text(TOKEN.format("workers 3; reboot"))
-    poll(lambda: "ignored, from driver: 'workers 3; reboot'" in log(one, "scaler"))
+    poll(lambda: "ignored a message from driver: 'workers 3; reboot'" in log(one, "scaler"))
     with request_workers(one, 2):
         poll(lambda: "extra-workers:worker-1" in workers(one))
         assert workers(one).keys() == ALWAYS | {"extra-workers:worker-1"}

@@ -13,7 +13,7 @@ WRONG = {
     "no name": (("start-job", "--update"), "--name"),
     "unknown job": (("start-job", "--update", "--name", "unheard-of"), "no job 'unheard-of'"),
     "no input": (("retract",), "--input"),
-    "quorum": (("start-job", "--input", "/x", "--write-quorum", "4"), "from 1 to 3"),
+    "quorum": (("start-job", "--input", "/x", "--write-quorum", "4"), "between 1 and 3"),
     "without whom": (("verify", "--without", "h9"), "h1, h2, h3"),
     "without all": (("verify", "--without", "h1,h2,h3"), "at least one"),
 }

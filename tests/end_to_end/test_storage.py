@@ -128,7 +128,7 @@ def test_words_are_counted_while_the_store_dies(
     assert cluster.json("verify", "--job", "stored")["verdict"] == "valid"
     store.put({"data/bible/1.txt": b"something else"})
     found = cluster.json("verify", "--job", "stored", code=2)
-    assert "s3://data/bible/1.txt changed since it was counted" in found["reason"]
+    assert "s3://data/bible/1.txt has changed since it was counted" in found["reason"]
     answer = cluster.json("start-job", "--update", "--name", "stored", "--top", "all")
     changed = Counter(texts["data/bible/1.txt"].decode().split())
     assert same(count_of(answer), bible.counts - changed + Counter(["something", "else"]))
@@ -149,13 +149,13 @@ def test_map_reduce_from_a_store_into_it(stored: tuple[TestCluster, Store], tmp_
     assert lines == sorted(b"".join(texts.values()).decode().splitlines())
     assert cluster.json("verify", "--job", "mr-stored")["verdict"] == "valid"
     refused = cluster.json("map-reduce", *given, code=2)["error"]["message"]
-    assert "--output s3://data/out: exists" in refused
+    assert "--output s3://data/out already exists" in refused
 
 
 def test_what_a_store_says_is_passed_on(stored: tuple[TestCluster, Store]) -> None:
     cluster, _ = stored
     for url, reason in (
-        ("s3://data/no/*", "no file matches s3://data/no/*"),
+        ("s3://data/no/*", "No files match s3://data/no/*"),
         ("s3://nobodys/x.txt", "s3://nobodys/x.txt"),
         ("ftps://data/x", "ftps://data/x: Protocol not known: ftps"),
     ):

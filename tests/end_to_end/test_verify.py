@@ -107,9 +107,12 @@ def test_the_same_in_words(cluster: TestCluster, proof: Path) -> None:
         shown = cluster.fab("verify", "--job", "proof", code=1).stdout
     finally:
         undo()
-    assert "invalid: proof: h1 differs in 0, h2 differs in 1, h3 differs in 0" in shown
-    assert "h2 (published): 'the': expected 3, found 5" in shown
-    assert "valid: proof: 6 distinct words (8 in all)" in cluster.fab("verify").stdout
+    assert "invalid: proof " in shown
+    assert "0 differences on h1, 1 difference on h2, 0 differences on h3" in shown
+    assert "h2 (published): expected 3 for 'the', found 5" in shown
+    shown = cluster.fab("verify").stdout
+    assert "valid: proof matches" in shown
+    assert "6 distinct words (8 total)" in shown
 
 
 def test_a_delta_that_cannot_be_read_is_not_valid(cluster: TestCluster, proof: Path) -> None:
@@ -166,7 +169,7 @@ def test_a_replica_that_does_not_answer(cluster: TestCluster, proof: Path) -> No
         cluster.connector("h3").run(f"{control} start redis")
         poll(lambda: cluster.all_run("h3"))
     assert answer["verdict"] == "unknown"
-    assert "if lost for good: fab verify --without h3" in answer["reason"]
+    assert "`fab verify --without h3`" in answer["reason"]
     assert status["converged"] is False
     assert status["replicas"]["h3"]["reachable"] is False
     assert status["replicas"]["h3"]["error"]

@@ -28,7 +28,7 @@ class ProgressReport:
         self._folder, self._replicas, self._host = folder, replicas, own.name
         self._store = own.job(folder.name)
         self._high = 0  # the last enqueued split
-        self._unconfirmed: dict[str, str] = {}  # origins that the job waits for -> reason
+        self._unconfirmed: dict[str, str] = {}  # blocking origin -> reason
         self.recorder = Recorder(folder, own, origins, self._figures)
 
     def begin(self, outbox: Outbox) -> None:

@@ -97,7 +97,7 @@ def expand(
             f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.denied[0]))}`."
         )
     _require_good(pattern, files, problems, none_ok=none_ok)
-    files.sort(key=itemgetter(0))  # by path: comparing whole tuples takes five times as long
+    files.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
     return files
 
 

@@ -55,7 +55,7 @@ class SharedSplitReader(Iterator[bytes]):
 
 
 def _content(file: SharedFile) -> bytes:
-    # A file object would cost three more system calls, a third of the cost of a small file.
+    # Avoid open(), whose three extra system calls account for a third of the time on small files.
     descriptor = os.open(file.path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         require_unchanged(file, descriptor)

@@ -27,7 +27,7 @@ def refusal(begin: bytes, end: bytes | None) -> str:
             text += "\n"
         header = find_header(text)
     except BadRecord as error:
-        return f"cannot be read as tweets: {error}"
+        return f"cannot be read as tweets. {error}"
     return _formatting_problem(header, text, begin if end is None else end) if header else ""
 
 

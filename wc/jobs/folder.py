@@ -38,7 +38,7 @@ _WAIT = "wait."
 
 @dataclass(frozen=True)
 class JobFolder:
-    """The files of one job under ``jobs/NAME``."""
+    """Reads and writes a job's files in ``jobs/NAME``."""
 
     path: Path
 

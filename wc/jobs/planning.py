@@ -23,7 +23,7 @@ Share = dict[str, Any]
 
 
 def entries_of(share: Share, split_bytes: int) -> list[Entry]:
-    """Return a share's files as manifest entries."""
+    """Convert the files assigned to a host into manifest entries."""
     files = (InputFile(*row) for row in share["files"])
     shared_bytes = int(share.get("shared_bytes", SHARED_BYTES))
     return group_small_files(files, int(share.get("share", 1)), split_bytes, shared_bytes)

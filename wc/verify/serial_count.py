@@ -157,7 +157,7 @@ def _compression(disk: BufferedReader) -> str:
         return "gzip"
     if start.startswith(b"\xfd7zXZ\x00"):
         return "xz"
-    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable
+    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable frame
         return "zstd"
     return "bzip2" if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start) else ""
 

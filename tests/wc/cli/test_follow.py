@@ -59,7 +59,7 @@ def test_only_a_tombstone_says_that_a_job_was_deleted(prepared: tuple[Node, JobF
     assert next(watched) == NOTE
     # If its folder goes with its host, expect that not to be taken for a deletion
     shutil.rmtree(folder.path)
-    with pytest.raises(FileNotFoundError, match="no such job"):
+    with pytest.raises(FileNotFoundError, match="No such job"):
         next(watched)
     # ... and a deletion to be told
     tombstones.add(folder.path.parent, {"watched": ["h1"]})
@@ -109,7 +109,7 @@ def test_the_end_of_a_job_without_a_note(prepared: tuple[Node, JobFolder]) -> No
 
 def test_a_job_that_was_not_submitted_here(prepared: tuple[Node, JobFolder]) -> None:
     node, _ = prepared
-    with pytest.raises(FileNotFoundError, match="no such job"):
+    with pytest.raises(FileNotFoundError, match="No such job"):
         next(follow.watch(config.load(node.config_path), "another"))
 
 

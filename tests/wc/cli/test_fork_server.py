@@ -117,7 +117,9 @@ def test_a_command_ends_with_its_client_and_the_client_with_it(
         client.stdout.readline()
         os.kill(children(server)[0], signal.SIGKILL)
         _, errors = client.communicate()
-    assert (client.returncode, errors) == (1, b"the command was killed\n")
+    assert client.returncode == 1
+    (message,) = errors.splitlines()
+    assert b"command was killed" in message
 
 
 def test_a_command_outlives_the_server(host: Path, server: subprocess.Popen[bytes]) -> None:

@@ -58,7 +58,7 @@ def test_what_is_written_is_read(tmp_path: Path) -> None:
     ],
 )
 def test_what_is_wrong_is_named(tmp_path: Path, changes: dict[str, Any], says: str) -> None:
-    with pytest.raises(ConfigError, match=f"wc.json: .*{says}; run `fab provision` again"):
+    with pytest.raises(ConfigError, match=f"wc.json: .*{says}.*`fab provision`"):
         load(tmp_path, **changes)
     with pytest.raises(ConfigError, match=r"nothing\.json: No such file"):
         config.load(tmp_path / "nothing.json")
@@ -66,9 +66,7 @@ def test_what_is_wrong_is_named(tmp_path: Path, changes: dict[str, Any], says: s
 
 def test_a_file_of_a_later_format_is_refused(tmp_path: Path) -> None:
     """Given a file in which what is known means something else now, or is gone."""
-    with pytest.raises(
-        ConfigError, match=r"is of format 2, which faultline 3.1 wrote.*read up to 1"
-    ):
+    with pytest.raises(ConfigError, match=r"faultline 3.1 .*format 2.*up to 1"):
         load(tmp_path, format=2, version="3.1", jobs=None)
     assert load(tmp_path, format=1, version="0.1.0") == load(tmp_path)
 
@@ -84,6 +82,8 @@ def test_a_controller_of_another_format_is_told_so(tmp_path: Path) -> None:
         assert done.returncode == 1
         return done.stderr
 
-    assert "speak format 1, and the controller format 2" in said(FAULTLINE_FORMAT="2")
+    mismatch = said(FAULTLINE_FORMAT="2")
+    assert "host uses format 1" in mismatch
+    assert "controller uses format 2" in mismatch
     for known in ({}, {"FAULTLINE_FORMAT": "1"}):
         assert "No such file" in said(**known)

@@ -107,5 +107,5 @@ def test_a_running_job_is_dropped_and_a_late_commit_removed(
     assert not any("Traceback" in node.log() for node in cluster.nodes)
     # and the name to be refused: a late write of the old job could count in the new one
     folder = JobFolder(cluster.nodes[0].folder / "jobs" / spec.name)
-    with pytest.raises(SpecError, match="names are not used twice"):
+    with pytest.raises(SpecError, match="cannot be reused"):
         folder.prepare(spec, Manifest(1, []))

@@ -19,14 +19,11 @@ pytestmark = pytest.mark.cluster
 TEXT = "words that every version can count "
 #: Jobs that a later version began, and what its driver's log must say of each.
 REFUSED = {
-    "spec": "/jobs/spec/spec.json: job spec: a later version wrote its specification, with colour; "
-    "run `fab provision` from that version",
-    "tokenizer": "/jobs/tokenizer/spec.json: job tokenizer: this version has the tokenizers "
-    f"{', '.join(TOKENIZERS)}, not 'emoji'; run `fab provision` from the version that started it",
-    "origin": "/jobs/origin: job origin has splits of h9, not of this cluster, whose replicas are "
-    "h1, h2, h3; put the host back into the inventory, or fab delete-job",
-    "manifest": "/jobs/manifest/manifest.jsonl: version 99, this reads 1 to 3; "
-    "run `fab provision` from the version that wrote it",
+    "spec": "/jobs/spec/spec.json: job spec: .*newer version.*colour.*`fab provision`",
+    "tokenizer": "/jobs/tokenizer/spec.json: job tokenizer: .*'emoji'.*"
+    f"{', '.join(TOKENIZERS)}.*`fab provision`",
+    "origin": "/jobs/origin: Job origin .*h9.*h1, h2, h3.*inventory.*`fab delete-job`",
+    "manifest": "/jobs/manifest/manifest.jsonl .*version 99.*1 to 3.*`fab provision`",
 }
 #: What may stand in the registry in place of a specification.
 UNREADABLE = {
@@ -90,14 +87,15 @@ def test_jobs_of_a_later_version_stop_no_other(cluster: Cluster, tmp_path: Path)
     for node in cluster.nodes:
         assert all(process.poll() is None for process in node.processes)
         for said in REFUSED.values():
-            assert f"{node.folder}{said}" in node.log()
+            assert re.search(re.escape(str(node.folder)) + said, node.log())
     # ... the status to name what it cannot read
     unreadable = cluster.ask(cluster.nodes[0], "state")["unreadable"]
     assert unreadable.keys() == {"spec", "tokenizer", *UNREADABLE}
-    assert unreadable["tokenizer"] == REFUSED["tokenizer"].partition("spec.json: ")[2]
+    assert re.match(REFUSED["tokenizer"].partition("spec.json: ")[2], unreadable["tokenizer"])
+    assert unreadable["tokenizer"].count("job tokenizer") == 1
     assert all(why.startswith(f"job {job}: ") for job, why in unreadable.items())
     # ... a question about such a job to be answered with the same, and nothing to be changed
-    with pytest.raises(AssertionError, match=re.escape(REFUSED["spec"])):
+    with pytest.raises(AssertionError, match=REFUSED["spec"]):
         cluster.ask(cluster.nodes[0], "job", "--job", "spec")
     assert {path: path.read_bytes() for path in files} == files
     # If the version that knows the option takes over; here: if the option goes

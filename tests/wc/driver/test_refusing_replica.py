@@ -3,6 +3,7 @@ again once it takes writes."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -134,7 +135,8 @@ def test_a_call_that_is_refused_is_said_and_tried_again(cluster: Cluster, tmp_pa
         lambda: troubles(cluster.node("h1"), "wrong").get("h1/worker-0"), "h1's worker says so, too"
     )
     assert refused.startswith("replica h1: ")
-    assert refused.endswith("its users have changed, and fab provision restores them")
+    assert "users have been modified" in refused
+    assert "`fab provision`" in refused
     assert all(process.poll() is None for n in cluster.nodes for process in n.processes)
     # If it is mended; expect the job to end
     cluster.client("h3").delete(key)
@@ -159,7 +161,7 @@ def test_a_worker_that_waits_for_a_quorum_says_so_on_its_host(
         why = eventually(
             lambda n=node: troubles(n, "quorum").get(f"{n.name}/worker-0"), "the worker waits"
         )
-        assert "1 of 3 replicas acknowledged 1 split of" in why
+        assert "1 of 3 replicas acknowledged 1 split from" in why
         assert f"replica h3: {refusal.says}" in why
         # ... and nothing to count as done
         assert cluster.client(node.name).xlen(JobKeys("quorum").tasks(node.name)) == 2
@@ -176,5 +178,5 @@ def test_one_replica_that_refuses_keeps_no_answer_of_the_others_back(servers: Cl
     # Expect the answers of the others, and the refusal in words
     answers = replicas.ask_all(lambda replica: replica.job("sealed").seal("h1", 0, 4, 0))
     assert sorted(answers) == ["h1", "h3"]
-    assert "SEALED h1 is sealed at 5 splits, not 4" in replicas.failure_reasons()["h2"]
+    assert re.search(r"SEALED .*h1 .* 5, not 4", replicas.failure_reasons()["h2"])
     assert issubclass(Rejected, Unavailable)

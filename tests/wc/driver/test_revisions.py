@@ -201,9 +201,9 @@ def test_a_file_is_replaced_while_it_is_counted(running: Cluster, tmp_path: Path
 def test_a_revision_of_what_is_not_there_is_refused(running: Cluster, tmp_path: Path) -> None:
     write_files(tmp_path / "in", 3, 5)
     running.submit("strict", f"{tmp_path}/in/*.txt")
-    with pytest.raises(AssertionError, match="not among the files counted: /no/such"):
+    with pytest.raises(AssertionError, match="not part of the job: /no/such"):
         revise(running, "strict", 1, {"h1": {"retracted": ["/no/such"]}})
-    with pytest.raises(AssertionError, match="revision 7 was not prepared"):
+    with pytest.raises(AssertionError, match="Revision 7 has not been prepared"):
         running.ask(running.nodes[0], "activate", "--job", "strict", "--revision", "7")
 
 

@@ -209,7 +209,7 @@ def write(folder: Path) -> Counter[str]:
 
 
 def summed(node: Node) -> bool:
-    return "summed up by another" in node.log()
+    return "computed by another driver" in node.log()
 
 
 @pytest.mark.parametrize("publish", [1000, FEW_WORDS + 1])

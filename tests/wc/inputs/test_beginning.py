@@ -46,22 +46,25 @@ def refused(path: Path, errors: str) -> str:
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (tar(), "is a tar archive: unpack it"),
-        (gzip.compress(tar()), "is a tar archive: unpack it"),
+        (tar(), "is a tar archive. Extract"),
+        (gzip.compress(tar()), "is a tar archive. Extract"),
         # The first block of a .bz2 is larger than what planning reads.
-        (bz2.compress(tar() + TEXT.encode() * 9999), "is a tar archive: unpack it"),
-        (document("[Content_Types].xml", "word/document.xml"), "is a Word document: "),
-        (document("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook: "),
-        (document("a.txt"), "is a zip archive: unpack it"),
-        (rb"{\rtf1\ansi The mill is quiet.}", "is a document in Rich Text Format: "),
-        (TEXT.encode("utf-16-le"), "is UTF-16LE, not UTF-8; convert it: iconv -f UTF-16LE "),
-        (RUSSIAN.encode("utf-16-be"), "is UTF-16BE, not UTF-8; convert it: iconv -f UTF-16BE "),
-        (TEXT.encode("utf-32-le"), "is UTF-32LE, not UTF-8; convert it: iconv -f UTF-32LE "),
-        (gzip.compress(TEXT.encode("utf-16")), "is UTF-16, not UTF-8; convert it: gzip -dc "),
-        (gzip.compress(lzma.compress(TEXT.encode())), "is compressed twice: "),
-        (bz2.compress(TEXT.encode())[:-5], "is damaged or truncated bzip2: "),
-        (b"\0" * 9000, "is no text: it begins with zero bytes"),
-        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "is no"),
+        (bz2.compress(tar() + TEXT.encode() * 9999), "is a tar archive. Extract"),
+        (document("[Content_Types].xml", "word/document.xml"), "is a Word document"),
+        (document("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook"),
+        (document("a.txt"), "is a zip archive. Extract"),
+        (rb"{\rtf1\ansi The mill is quiet.}", "is a Rich Text Format"),
+        (TEXT.encode("utf-16-le"), "is UTF-16LE, not UTF-8. Convert it with `iconv -f UTF-16LE "),
+        (
+            RUSSIAN.encode("utf-16-be"),
+            "is UTF-16BE, not UTF-8. Convert it with `iconv -f UTF-16BE ",
+        ),
+        (TEXT.encode("utf-32-le"), "is UTF-32LE, not UTF-8. Convert it with `iconv -f UTF-32LE "),
+        (gzip.compress(TEXT.encode("utf-16")), "is UTF-16, not UTF-8. Convert it with `gzip -dc "),
+        (gzip.compress(lzma.compress(TEXT.encode())), "is compressed twice"),
+        (bz2.compress(TEXT.encode())[:-5], "cannot be decompressed. The bzip2 data is corrupt"),
+        (b"\0" * 9000, "is not a text file. It starts with mostly null bytes"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "is not"),
     ],
     ids=lambda value: value if isinstance(value, str) else "file",  # some contain the time
 )
@@ -91,10 +94,11 @@ def test_another_encoding_is_named_with_the_command(
     path.write_bytes(content)
     at = next(at for at, byte in enumerate(content) if byte > 127)
     line = content[:at].count(b"\n") + 1
-    assert refused(path, "strict") == (
-        f"is not UTF-8 at byte {at}, line {line}, but probably {name} ({word!r}); convert it: "
-        f"iconv -f {name} -t UTF-8 {path} > {path}.utf-8, and replace it by that copy"
-    )
+    message = refused(path, "strict")
+    assert f"UTF-8 at byte {at}, line {line}." in message
+    assert f"probably {name}," in message
+    assert repr(word) in message
+    assert f"`iconv -f {name} -t UTF-8 {path} > {path}.utf-8`" in message
     # Who asks for it gets the rest of the text.
     assert expand(str(path), "whitespace", "replace")
 
@@ -125,9 +129,9 @@ def test_bytes_further_on_are_explained_with_their_line(
     path.write_bytes(pack(before + "Un café.\n".encode("cp1252")))
     assert expand(str(path), "whitespace")
     at = len(before) + 6
-    assert explain(str(path), at).startswith(
-        f"is not UTF-8 at byte {at}, line 4001, but probably CP1252 ('café.'); convert it: "
-    )
+    message = explain(str(path), at)
+    for fact in (f"UTF-8 at byte {at}, line 4001.", "probably CP1252", "'café.'", "iconv"):
+        assert fact in message
     # In a file that has other accents in UTF-8, one byte is wrong, not the encoding
     path.write_bytes(pack("é ".encode() + before + b"caf\xe9"))
-    assert "but is elsewhere: mend it there" in explain(str(path), len(before) + 6)
+    assert "--encoding-errors replace" in explain(str(path), len(before) + 6)

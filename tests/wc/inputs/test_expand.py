@@ -19,7 +19,7 @@ def test_a_file_that_several_globs_match_is_there_once(tmp_path: Path) -> None:
     files = expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/[ac].*"], "whitespace")
     assert [Path(file.path).name for file in files] == ["a.txt", "b.txt", "c.md"]
     # A glob that matches nothing is a mistake, also beside others
-    with pytest.raises(InputError, match=r"no file matches .*/\*\.rst"):
+    with pytest.raises(InputError, match=r"No files match .*/\*\.rst"):
         expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/*.rst"], "whitespace")
 
 
@@ -31,7 +31,7 @@ def test_brackets_in_a_name(tmp_path: Path) -> None:
     (folder / "a.txt").write_text("x")
     with pytest.raises(InputError) as refused:
         expand_all([f"{folder}/*.txt"], "whitespace")
-    written = str(refused.value).rpartition("as in ")[2].strip("'")
+    written = str(refused.value).rpartition("as in ")[2].split("'")[1]
     assert written == f"{tmp_path}/[[]2024] x/*.txt"
     assert len(expand_all([written], "whitespace")) == 1
 
@@ -61,16 +61,22 @@ def test_links_to_folders_count_nothing_twice(tmp_path: Path) -> None:
 
 def test_a_link_that_leads_nowhere_is_named(tmp_path: Path) -> None:
     (tmp_path / "a.txt").symlink_to("gone")
-    with pytest.raises(InputError, match=r"1 of 1 inputs cannot be read:\n.*a.txt: No such file"):
+    with pytest.raises(InputError, match=r"1 of 1 input cannot be read:\n.*a.txt: No such file"):
         names(tmp_path, "*")
 
 
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        ("text".encode("utf-16"), "is UTF-16, not UTF-8; convert it: iconv -f UTF-16 -t UTF-8 "),
-        ("text".encode("utf-32"), "is UTF-32, not UTF-8; convert it: iconv -f UTF-32 -t UTF-8 "),
-        (b"PK\x03\x04 and so on", "is a zip archive: unpack it"),
+        (
+            "text".encode("utf-16"),
+            "is UTF-16, not UTF-8. Convert it with `iconv -f UTF-16 -t UTF-8 ",
+        ),
+        (
+            "text".encode("utf-32"),
+            "is UTF-32, not UTF-8. Convert it with `iconv -f UTF-32 -t UTF-8 ",
+        ),
+        (b"PK\x03\x04 and so on", "is a zip archive. Extract"),
     ],
 )
 def test_what_is_no_text_by_its_first_bytes_is_refused(
@@ -87,7 +93,7 @@ def test_a_file_whose_size_is_not_its_content_is_refused(path: str) -> None:
     if not os.path.exists(path):
         pytest.skip(f"there is no {path}")
     size = os.stat(path).st_size
-    with pytest.raises(InputError, match=rf"{path}: its reported size \({size} bytes\) differs"):
+    with pytest.raises(InputError, match=rf"{path}: The reported size \({size} bytes\)"):
         expand.expand(path, "whitespace")
 
 

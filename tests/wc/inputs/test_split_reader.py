@@ -225,9 +225,9 @@ def test_streams_and_padding_are_read_to_the_end(tmp_path, kind, padding):
     assert count_file(str(path)) == counts
     for end in (damage(second, 3), b"more bytes than any header has, and no stream"):
         path.write_bytes(first + end)
-        with pytest.raises(BadInput, match=rf"{kind}: .* in what begins at byte {len(first)}"):
+        with pytest.raises(BadInput, match=rf"{kind} data starting at byte {len(first)} "):
             list(SplitReader(whole_file(path, kind), splittable=True))
-        with pytest.raises(ValueError, match=f"the {kind} file .*"):
+        with pytest.raises(ValueError, match=f"The {kind} file .*"):
             count_file(str(path))
 
 
@@ -246,7 +246,7 @@ def test_what_is_damaged_is_named(tmp_path, kind):
     path = tmp_path / "input"
     for harm in (good[:-1], good[: len(good) // 2], damage(good, len(good) // 2)):
         path.write_bytes(harm)
-        with pytest.raises(BadInput, match=f"damaged or truncated {kind}"):
+        with pytest.raises(BadInput, match=f"{kind} data.* corrupt or truncated"):
             list(SplitReader(whole_file(path, kind), splittable=True))
 
 
@@ -270,5 +270,5 @@ def test_a_byte_order_mark_is_no_part_of_the_first_word(tmp_path, size):
 @pytest.mark.parametrize(("compression", "splittable"), [("gzip", True), ("none", False)])
 def test_a_part_of_what_must_be_read_whole_is_refused(tmp_path, compression, splittable):
     part = FileSplit("f", 5, 5, 10, 0, compression)
-    with pytest.raises(ValueError, match=r"split \[5, 10\) of a file that must be read whole"):
+    with pytest.raises(ValueError, match=r"must be read whole.* bytes 5 to 10"):
         SplitReader(part, splittable)

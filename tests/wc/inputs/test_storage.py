@@ -75,9 +75,9 @@ def test_a_file_of_a_web_server(url: str, monkeypatch: pytest.MonkeyPatch) -> No
     assert len(texts) > 5
     assert b" ".join(texts).split() == TEXT.split()
     monkeypatch.setattr(Handler, "version", "2")
-    with pytest.raises(InputChanged, match="140 bytes of version"):
+    with pytest.raises(InputChanged, match=r"140 bytes \(version"):
         next(SplitReader(splits[0], True))  # type: ignore[arg-type]
-    with pytest.raises(storage.StorageError, match=r"b\.txt: there is no such file"):
+    with pytest.raises(storage.StorageError, match=r"b\.txt: No such file"):
         expand(url.replace("a.txt", "b.txt"), "whitespace")
 
 
@@ -91,7 +91,7 @@ def test_a_signed_link(url: str) -> None:
     assert text == TEXT.decode()
     assert globs.matcher(key)(link)
     assert not globs.matcher(key)(f"{link}2")
-    with pytest.raises(storage.StorageError, match=r"403 Forbidden; .* expired") as caught:
+    with pytest.raises(storage.StorageError, match=r"403 Forbidden\. .* expired") as caught:
         expand(f"{link}2", "whitespace")
     assert "secret" not in "".join([key, split.describe(), *format_exception(caught.value)])
 

@@ -170,5 +170,5 @@ def test_what_may_not_be_read_in_hdfs_is_named(serve: Callable[[Answer], str]) -
     server = serve(answer)
     with pytest.raises(InputError, match=r"/in/b\.txt: Permission denied: /in/b\.txt"):
         expand(f"webhdfs://{server}/in/*.txt", "whitespace")
-    with pytest.raises(StorageError, match="/in/closed cannot be listed: Permission denied"):
+    with pytest.raises(StorageError, match="Cannot list /in/closed: Permission denied"):
         expand(f"webhdfs://{server}/in/**/a.txt", "whitespace")

@@ -71,7 +71,7 @@ def test_a_job_that_has_begun_is_not_begun_by_another(tmp_path: Path) -> None:
     folder = JobFolder(tmp_path / "job")
     folder.prepare(spec_of(1.0), FILES, activate=True)
     for at_once in (False, True):
-        with pytest.raises(SpecError, match="repeat the command to attach"):
+        with pytest.raises(SpecError, match="again to attach"):
             folder.prepare(spec_of(2.0), Manifest(100, []), activate=at_once)
     assert folder.spec() == spec_of(1.0)
     assert folder.manifest().total == FILES.total
@@ -80,10 +80,10 @@ def test_a_job_that_has_begun_is_not_begun_by_another(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("given", "says"),
     [
-        ("[", "standard input is no JSON"),
-        ("[1]", "standard input is no JSON object with spec, files"),
-        ('{"files": []}', "standard input is no JSON object with spec, files"),
-        ('{"spec": {}, "files": []}', "not a job specification: name is no str"),
+        ("[", "Standard input .*JSON"),
+        ("[1]", "Standard input .*JSON object .*spec and files"),
+        ('{"files": []}', "Standard input .*JSON object .*spec and files"),
+        ('{"spec": {}, "files": []}', "Invalid job specification: name .* str"),
     ],
 )
 def test_what_cannot_be_prepared_is_refused(

@@ -55,8 +55,8 @@ def test_bad_files_are_named_and_a_revision_mends_the_job(cluster: Cluster, tmp_
         "h2/1": str(bad),
     }
     assert f"{changed} changed after the job was planned" in dead["h1/1"]["error"]
-    assert f"{bad} is not UTF-8 at byte 5000, line 1" in dead["h2/1"]["error"]
-    assert all("3 more files share its split" in error["error"] for error in dead.values())
+    assert f"{bad} is not valid UTF-8 at byte 5000, line 1" in dead["h2/1"]["error"]
+    assert all("3 other files in the same split" in error["error"] for error in dead.values())
     # If the changed file is counted as it is, the bad one retracted, one deleted, three are new
     bad.unlink()
     deleted = folder / "00002.txt"  # h3's first
@@ -109,7 +109,7 @@ def test_taking_back_one_of_many_that_were_folded(
     # If two of these are gone, but only one is to be retracted, expect that to be refused
     second.unlink()
     third.unlink()
-    with pytest.raises(AssertionError, match=f"{third} shares a split with a file to be retracted"):
+    with pytest.raises(AssertionError, match=f"{third} .*shares a split .*retracted"):
         revise(cluster, "old", 2, {"h1": {"retracted": [str(second)]}})
     # If both are, expect what is left
     revise(cluster, "old", 2, {"h1": {"retracted": [str(second), str(third)]}})

@@ -49,13 +49,13 @@ def test_which_folders_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     file.touch()
     (closed / "new").mkdir(parents=True)
     require_watchable(str(closed / "new"))
-    with pytest.raises(InputError, match=f"{tmp_path}/gone does not exist: create it"):
+    with pytest.raises(InputError, match=f"{tmp_path}/gone does not exist. Create it"):
         require_watchable(f"{tmp_path}/gone")
-    with pytest.raises(InputError, match="file is no folder"):
+    with pytest.raises(InputError, match="file is not a directory"):
         require_watchable(str(file))
     # Given a folder that the workers' user may not enter; root may enter all
     monkeypatch.setattr(os, "access", lambda path, _: path != closed)
-    with pytest.raises(InputError, match=f"may not enter {closed}; .* setfacl -m u:.*:rx {closed}"):
+    with pytest.raises(InputError, match=f"cannot access {closed}. .*setfacl -m u:.*:rx {closed}"):
         require_watchable(str(closed / "new"))
 
 
@@ -70,7 +70,7 @@ def test_a_folder_that_goes_and_comes_back(tmp_path: Path, monkeypatch: pytest.M
     try:
         for number in (1, 2):
             eventually(lambda: watched.take(manifest) or watched.trouble, "its absence is noticed")
-            assert watched.trouble == f"{folder} cannot be watched: No such file or directory"
+            assert f"Cannot watch {folder}: No such file" in watched.trouble
             folder.mkdir()
             (folder / f"{number}.txt").write_text("word")
             eventually(lambda: watched.take(manifest), "the file is taken")
@@ -126,7 +126,7 @@ def test_links_count_and_what_does_not_is_named(tmp_path: Path) -> None:
     assert live(manifest) == ["hard", "mended", "symbolic"]
     reasons = left_out.as_dead(tmp_path, "h1")
     assert reasons.keys() == {"h1/in/utf-16", "h1/in/open.txt"}
-    assert "is UTF-16, not UTF-8; convert it" in reasons["h1/in/utf-16"]["error"]
+    assert "is UTF-16, not UTF-8. Convert it" in reasons["h1/in/utf-16"]["error"]
     assert "open.txt was still being written" in reasons["h1/in/open.txt"]["error"]
 
 

@@ -61,12 +61,12 @@ def test_a_file_that_came_twice_counts_once(tmp_path: Path) -> None:
 )
 def test_a_stream_that_cannot_be_revised(tmp_path: Path, stream: Stream, reason: str) -> None:
     manifest = StreamManifest(stream.schedule, (), 0, 1)
-    with pytest.raises(ValueError, match=f"clicks stays as it is: {reason}"):
+    with pytest.raises(ValueError, match=f"clicks cannot be changed .*{reason}"):
         revisable(ended(tmp_path, replace(SPEC, stream=stream), manifest))
 
 
 def test_a_stream_that_has_not_ended(tmp_path: Path) -> None:
     folder = JobFolder(tmp_path / "clicks")
     folder.prepare(SPEC, StreamManifest(SCHEDULE, (), 0, 1), activate=True)
-    with pytest.raises(ValueError, match=r"clicks has not ended: .* fab end-stream --job clicks"):
+    with pytest.raises(ValueError, match=r"clicks is still running.*fab end-stream --job clicks"):
         revisable(folder)

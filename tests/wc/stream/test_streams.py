@@ -189,7 +189,7 @@ def test_a_flood_does_not_fill_redis(cluster: Cluster, tmp_path: Path) -> None:
         start(cluster, "flood", tmp_path / "*.txt", stream)
 
         def is_full() -> bool:
-            return any("uses" in row["trouble"] for row in rows(cluster, "flood"))
+            return any("is using" in row["trouble"] for row in rows(cluster, "flood"))
 
         eventually(is_full, "it waits for memory")
     assert ended(cluster, "flood") == [expected(files, 900)] * HOSTS

@@ -43,7 +43,7 @@ def test_an_outdated_manifest_is_refused(cluster, tmp_path):
     cluster.wait("old")
     ResultStore(cluster.client("h1"), "old").seal("h2", 1, 1, 0)
     options = ("--job", "old", "--out", str(tmp_path / "table"), "--sum", "h1", "h2")
-    with pytest.raises(AssertionError, match="no manifest of h2 here that is up to date"):
+    with pytest.raises(AssertionError, match="h2's manifest is out of date"):
         cluster.ask(cluster.nodes[0], "recount", *options)
 
 

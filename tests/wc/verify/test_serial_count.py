@@ -153,7 +153,7 @@ def test_bad_bytes_are_refused_and_the_file_is_named(tmp_path):
 
 
 def test_unknown_tokenizer(tmp_path):
-    with pytest.raises(ValueError, match="tokenizer 'x': one of"):
+    with pytest.raises(ValueError, match=r"tokenizer 'x'.* whitespace"):
         serial_count.count_file(str(tmp_path), "x")
 
 

@@ -108,7 +108,7 @@ def test_earlier_versions_refuse_a_job_that_they_cannot_do() -> None:
     assert '"commit"' not in spec.to_json()
     other = replace(spec, commit="fcall")
     assert JobSpec.from_json(other.to_json()) == other
-    with pytest.raises(SpecError, match="commit 'twice': allowed are delta, fcall"):
+    with pytest.raises(SpecError, match=r"--commit .*delta, fcall.*'twice'"):
         replace(spec, commit="twice")
 
 
@@ -291,7 +291,7 @@ def test_counts_without_deltas_are_not_exported(single: Cluster, tmp_path: Path)
         for commit in ("delta", "fcall")
     ]  # fmt: skip
     replica.registry.register(specs)
-    with pytest.raises(StateError, match="export-fcall was started with --commit fcall"):
+    with pytest.raises(StateError, match=r"export-fcall .*started with --commit fcall"):
         export(replica, "export-fcall", tmp_path / "one")
     # Expect a file of all jobs to name those that it has not
     answer = export(replica, "", tmp_path / "all")

@@ -49,8 +49,8 @@ def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, er
     failures = [found for found in deltas if isinstance(found, Failure)]
     assert [found.final for found in failures] == [True]
     text = failures[0].error["error"]
-    assert text.startswith(f"{path}: a word of more than 4 MiB at byte ")
-    at = int(text.split(" at byte ")[1].split(";")[0])
+    assert text.startswith(f"{path} contains a word longer than 4 MiB at byte ")
+    at = int(text.split(" at byte ")[1].split(".")[0])
     assert 5 * MIB <= at < 25 * MIB
     assert isinstance(deltas[-1], bytes)
     assert len(deltas[-1]) > 0
@@ -59,8 +59,8 @@ def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, er
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (b"x" * (2 * tweets_csv.LONGEST_RECORD), "which begins on line 1: longer than"),
-        (b"text\na\n" + b"x" * (LONGEST_WORD + 1), "record 3: a word of more than 4 MiB"),
+        (b"x" * (2 * tweets_csv.LONGEST_RECORD), "on line 1) is longer than"),
+        (b"text\na\n" + b"x" * (LONGEST_WORD + 1), "Record 3 contains a word longer than 4 MiB"),
     ],
 )
 def test_a_record_that_is_too_long(tmp_path: Path, content: bytes, reason: str) -> None:

@@ -62,7 +62,7 @@ def test_dying_at_each_crash_point(cluster: Cluster, tmp_path: Path) -> None:
     (node, *_), (worker, *_) = cluster.nodes, workers
     arm(node, "nowhere")
     worker.send_signal(signal.SIGUSR1)
-    eventually(lambda: "no crash point 'nowhere'" in node.log(), "the worker complains")
+    eventually(lambda: "Unknown crash point 'nowhere'" in node.log(), "the worker complains")
     # If it is told to die when it is asked to stop; expect a sudden death, and the same counts
     arm(node, "before-exit")
     worker.send_signal(signal.SIGUSR1)

@@ -51,7 +51,7 @@ class Outbox:
         self._queue = home.queue(job)
         self._job = job
         self._archive = archive
-        self._refused: dict[str, int] = {}  # replica -> splits that it refused to retract last time
+        self._refused: dict[str, int] = {}  # replica -> retractions rejected in the last attempt
 
     def blocked_reason(self) -> str:
         """Return the reason why retraction is blocked, or "" if it is not."""
@@ -91,7 +91,7 @@ class Outbox:
         return True
 
     def backlog(self) -> int:
-        """Return the number of splits that are queued and not settled."""
+        """Return the number of splits that are queued but not yet settled."""
         return self._queue.backlog(self.origin)
 
     def requeue(self, high: int | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Requests extra workers for a stream on its host, if the inventory allows them.
+"""Scale a host's workers to match a stream's load, within the limits set in the inventory.
 
 ``WorkerDemand`` decides on the number of workers. ``WorkerScale`` requests them from the host's
 scaler (provision/agent/programs/scaler.py). A stream calls both about once a second:
@@ -14,8 +14,8 @@ from contextlib import suppress
 
 from wc.core.config import Config
 
-#: A request in the driver's standard output, which supervisord passes to the scaler.
-TOKEN = "<!--XSUPERVISOR:BEGIN-->workers {}<!--XSUPERVISOR:END-->"  # noqa: S105 - no secret
+#: The driver writes this to standard output, and supervisord forwards it to the scaler.
+TOKEN = "<!--XSUPERVISOR:BEGIN-->workers {}<!--XSUPERVISOR:END-->"  # noqa: S105 - not a secret
 #: The delay before repeating a request (well within the scaler's expiry time), and the minimum
 #: delay before changing it.
 REPEAT_SECONDS, CHANGE_SECONDS = 5.0, 1.0

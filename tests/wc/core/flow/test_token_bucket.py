@@ -65,7 +65,7 @@ def test_a_shut_bucket_gives_nothing_any_more(clock: Clock) -> None:
 
 @pytest.mark.parametrize(("rate", "burst"), [(0, 10), (-1, 10), (5, 0)])
 def test_a_bucket_that_could_never_give_is_refused(clock: Clock, rate: int, burst: int) -> None:
-    with pytest.raises(ValueError, match="allowed are a rate above 0"):
+    with pytest.raises(ValueError, match="rate must be positive"):
         TokenBucket(rate, burst, clock)
 
 

@@ -176,7 +176,7 @@ def test_both_sides_of_a_partition_end_a_job_that_begins_under_it(
     new.write_text("new words")
     revise(cluster, "sides", 1, {"h3": {"files": [row(new)]}})
     for node in cluster.nodes[:2]:
-        eventually(lambda n=node: "revision 1 is active there" in n.log(), "the driver tells")
+        eventually(lambda n=node: "cannot confirm revision 1" in n.log(), "the driver tells")
         # ... and everybody to be told so
         folder = JobFolder(node.folder / "jobs/sides")
         eventually(lambda f=folder: "origin h3" in f.read_progress()[0]["troubles"], "it is shown")

@@ -154,15 +154,13 @@ def test_a_damaged_manifest_is_refused_by_name(tmp_path: Path) -> None:
     whole = path.read_bytes()
     for at in range(len(whole) - 1):
         path.write_bytes(whole[:at])
-        with pytest.raises(ManifestError, match="damaged"):
+        with pytest.raises(ManifestError, match="corrupt"):
             manifest_file.read(path)
     path.write_bytes(whole.replace(b'"version": 2', b'"version": 4'))
-    with pytest.raises(
-        ManifestError, match="jsonl: version 4, this reads 1 to 3; run `fab provision`"
-    ):
+    with pytest.raises(ManifestError, match=r"jsonl .*version 4.*1 to 3.*`fab provision`"):
         manifest_file.read(path)
     path.write_bytes(whole.replace(b'"sealed": 4', b'"sealed": 5'))
-    with pytest.raises(ManifestError, match="its lines make 4 splits"):
+    with pytest.raises(ManifestError, match="lists 4 splits"):
         manifest_file.read(path)
 
 
@@ -170,7 +168,7 @@ def test_a_manifest_whose_copy_no_replica_could_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manifest_file, "LARGEST_VALUE", 50)
-    with pytest.raises(ManifestError, match=r"at most 50 bytes; count .* in several jobs"):
+    with pytest.raises(ManifestError, match=r"limit of 50 bytes.* several jobs"):
         manifest_file.write(tmp_path / "manifest.jsonl", FILES)
     assert not list(tmp_path.iterdir())
 
