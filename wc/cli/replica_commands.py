@@ -83,6 +83,7 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
             return spec
     if reason := replica.registry.unreadable().get(name):
         raise SpecError(reason)
+    # NO_SUCH_JOB in faultline/chaos/checkers.py matches the start of these messages.
     if not name:
         raise NoSuchJob("This host has no jobs yet.")
     latest = ", ".join(spec.name for spec in jobs[-5:]) or "none"
