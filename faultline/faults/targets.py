@@ -107,7 +107,7 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
         name = "worker"
     name = name or (inventory.programs[0].name if len(inventory.programs) == 1 else "")
     if not name:
-        raise UsageError(f"--process is required. Choose from: {', '.join(known)}.")
+        raise UsageError(f"--process is required. Choose from {', '.join(known)}.")
     program, _, number = name.partition("-")
     if request.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")

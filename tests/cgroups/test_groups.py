@@ -176,12 +176,12 @@ def test_a_group_in_use_is_not_removed(
 @pytest.mark.parametrize("typed", ["0.9", "100000", "nan", ""])
 def test_limits_out_of_range_are_refused(cluster: str, tree: Hierarchy, typed: str) -> None:
     said = run(tree, "set", f"{cluster}/h1/worker-0", typed, code=2)
-    assert f"1 to {100 * (os.cpu_count() or 1)} percent of one core" in said
+    assert f"1 and {100 * (os.cpu_count() or 1)} (percent of one core" in said
 
 
 @pytest.mark.parametrize("name", ["", "..", "a/../b", "/a", "a//b", "a/b/", "A"])
 def test_names_that_lead_elsewhere_are_refused(tree: Hierarchy, name: str) -> None:
-    with pytest.raises(GroupError, match="allowed are names"):
+    with pytest.raises(GroupError, match="Invalid group name"):
         tree.path(name)
 
 

@@ -84,5 +84,5 @@ def test_removal_is_leaf_first_and_spares_the_unit(tmp_path: Path) -> None:
 
 def test_a_controller_that_is_not_there_is_named(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path, controllers="memory")
-    with pytest.raises(GroupError, match=r"subtree_control: cannot write '\+cpu'"):
+    with pytest.raises(GroupError, match=r"Cannot write '\+cpu' to .*subtree_control"):
         tree.set_limit(GROUP, 50)

@@ -77,7 +77,7 @@ def test_the_scripts(
     # Given an ended job, nobody who would count or repair, and h1's state in a file
     request.getfixturevalue("drivers_stopped")
     said = script(cluster, "merge_counters", "--export", "h1", "--file", state, "--job", name)
-    assert said.stdout == f"{name}: {job['applied']} dots of h1 written to {state}\n"
+    assert f"{name}: exported {job['applied']} splits from h1 to {state}" in said.stdout
     assert not left_behind(cluster)
     # If every replica loses everything
     for host in host_names(cluster):
@@ -97,11 +97,11 @@ def test_the_scripts(
     check = answer(cluster, "read_repair", "--check", "--job", name, code=1)
     assert (check["missing"], check["converged"]) == (job["applied"], False)
     said = script(cluster, "merge_counters", "--from", "h2,h3", "--to", "h1", "--job", name)
-    assert "h1: nothing of h2, h3 is missing there" in said.stdout
-    assert "h2, h3, h1 hold the same" in said.stdout
+    assert "h2 and h3 is now also on h1" in said.stdout
+    assert "h2, h3 and h1 are identical" in said.stdout
     # Expect the words of before, and the replicas to agree
     assert count_of(cluster.json("top", "--job", name, "--limit", "0")) == count_of(job)
-    assert "all replicas hold the same" in script(cluster, "read_repair", "--job", name).stdout
+    assert "replicas are identical" in script(cluster, "read_repair", "--job", name).stdout
     # If a part is lost again; expect a repair to say what it did, as fab does
     client: Any = admin(cluster, "h3")
     client.delete(*[k for k in client.keys("{*") if name.encode() in k])
@@ -144,7 +144,7 @@ def test_what_goes_wrong(cluster: TestCluster, job: dict[str, Any], folder: Path
     state.write_bytes(data[: at + 60] + b"\xff" + data[at + 61 :])
     done = script(cluster, "merge_counters", "--import", state, "--to", "h1,h2", code=2)
     for host in ("h1", "h2"):
-        assert f"{host}: state file damaged: table" in done.stderr
+        assert f"{host}: The state file is corrupt. The table" in done.stderr
     assert not left_behind(cluster)
     # Given a truncated one, and --json; expect one object with the error
     state.write_bytes(data[: len(data) // 2])
@@ -174,7 +174,7 @@ def test_nothing_is_destroyed_by_mistake(
     # Given a device as the file of an export; expect it to stay one
     subprocess.run(["mknod", folder / "null", "c", "1", "3"], check=True)
     refused = cluster.fab("merge-counters", "--export", "h1", "--file", f"{folder}/null", code=2)
-    assert "is a device" in refused.stderr
+    assert "Specify a regular file" in refused.stderr
     assert (folder / "null").is_char_device()
     # Given a folder with the name of a job's intermediate files; expect a refusal
     (folder / ".git").mkdir()
@@ -182,7 +182,7 @@ def test_nothing_is_destroyed_by_mistake(
         "map-reduce", "--engine", "cluster", "--app", "wordcount", "--input", f"{folder}/*.txt",
         "--output", f"{folder}/out", "--folder", str(folder), "--name", "git", code=2,
     )  # fmt: skip
-    assert ".git exists, and is no folder of a job" in refused.stderr
+    assert ".git already exists and is not a job directory" in refused.stderr
     # Given an empty name, as from a variable that is not set; expect the latest job to stay
     cluster.fab("delete-job", "--job", "", code=2)
     assert cluster.json("top")["job"] == job["job"]

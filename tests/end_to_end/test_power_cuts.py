@@ -93,7 +93,7 @@ def repeated(cluster: TestCluster, *words: str) -> Iterator[dict[str, Any]]:
         if not done.returncode:
             return True
         # A retraction may have been done though its answer was lost.
-        return "counts no file" in answer.pop("error")["message"]
+        return "No file in job" in answer.pop("error")["message"]
 
     with ThreadPoolExecutor(1) as pool:
         running = pool.submit(poll, succeeds, JOB_SECONDS)
@@ -124,7 +124,7 @@ def count_under_cuts(cluster: TestCluster, cuts: PowerCuts, job: str, text: Corp
         return lambda host: (folders[host].path / name).exists()
 
     def is_folded(host: str) -> bool:
-        return f"{job}: folded" in (cluster.folder(host) / "log/driver.log").read_text()
+        return f"{job}: compacted" in (cluster.folder(host) / "log/driver.log").read_text()
 
     def is_revised(host: str) -> bool:
         return manifest_file.revision(folders[host].manifest_path) > 0

@@ -24,7 +24,7 @@ def drawn(workload: str, *faults: str) -> list[list[str]]:
 def test_only_crash_points_that_the_work_reaches_are_drawn() -> None:
     assert {words[2] for words in drawn("job", "crash")} == set(REACHED)
     assert {words[0] for words in drawn("none", "crash", "pause")} == {"pause-worker"}
-    with pytest.raises(UsageError, match="--faults crash: workload none reaches none"):
+    with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):
         drawn("none", "crash")
 
 

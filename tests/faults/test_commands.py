@@ -80,9 +80,9 @@ def test_deadlines_end_two_faults_on_one_worker(workers: list[Worker]) -> None:
     findings = cluster.json("doctor", code=1)["findings"]
     (found,) = [f for f in findings if f["subject"] == "fault"]
     assert found["level"] == "problem"
-    assert "limited to 40 %" in found["text"]
+    assert "limited to 40%" in found["text"]
     assert "fab provision" in found["fix"]
-    assert "end faults left behind" in cluster.fab("provision", "--limit", "h2").stdout
+    assert "heal leftover faults" in cluster.fab("provision", "--limit", "h2").stdout
     assert worker.sound
     assert not records(cluster)
 
@@ -105,7 +105,7 @@ def test_a_limit_relative_to_what_a_worker_gets(workers: list[Worker]) -> None:
     cluster.fab("restore-worker")
     cluster.fab("slow-worker", "--cpu", "20", *LONG, *worker.options)
     said = cluster.fab("slow-worker", "--to", "50%", *LONG, *worker.options).stdout
-    now = float(re.search(r"could use ([0-9.]+) % of one core now", said)[1])  # type: ignore[index]
+    now = float(re.search(r"currently use ([0-9.]+)%", said)[1])  # type: ignore[index]
     assert worker.limit == pytest.approx(max(1.0, now / 2), abs=0.1)
     cluster.fab("restore-worker")
     assert worker.limit is None
@@ -184,7 +184,7 @@ def test_the_fault_of_an_extra_worker_is_ended_too(
 def test_the_suggested_command_ends_the_whole_fault(workers: list[Worker], begin: str) -> None:
     cluster = workers[0].cluster
     said = cluster.fab(*begin.split(), *LONG).stdout
-    cluster.fab(*said.partition("sooner with: fab ")[2].splitlines()[0].split())
+    cluster.fab(*said.partition("`fab ")[2].partition("`")[0].split())
     assert not records(cluster)
 
 
@@ -222,19 +222,19 @@ def test_dry_run_changes_nothing(workers: list[Worker], command: str) -> None:
 
 CPUS = 100 * (os.cpu_count() or 1)
 REFUSED = {
-    "slow-worker": "by one of --cpu 50",
-    "slow-worker --cpu 50 --to 50%": "by one of --cpu 50",
-    "slow-worker --to 100": "--to '100': allowed is a percentage from 1 to 99",
-    f"slow-worker --cpu {CPUS + 1}": f"from 1 to {CPUS}",
-    "pause-worker --for 0": "--for '0': allowed is a duration from 100ms to 24h",
+    "slow-worker": "one of --cpu and --to",
+    "slow-worker --cpu 50 --to 50%": "one of --cpu and --to",
+    "slow-worker --to 100": "between 1 and 99, got '100'",
+    f"slow-worker --cpu {CPUS + 1}": f"between 1 and {CPUS}",
+    "pause-worker --for 0": "--for must be a duration between 100ms and 24h",
     "crash-worker --at lunch": "after-claim",
-    "crash-worker --at after-claim --probability 2": "from 0 to 1",
-    "crash-worker --at after-claim --probability 0.1 --once": "exclude each other",
+    "crash-worker --at after-claim --probability 2": "between 0 and 1",
+    "crash-worker --at after-claim --probability 0.1 --once": "cannot be used together",
     "crash-worker --at after-claim --off": "--off",
     "kill-worker --every 5": "only with --process redis",
-    "kill-redis --every 0.1": "--every '0.1': allowed is a duration from 500ms",
-    "kill-redis --off --every 2": "--off ends the fault",
-    "kill-redis --host h1,h2": "--host h2: allowed are h1",
+    "kill-redis --every 0.1": "--every must be a duration between 500ms",
+    "kill-redis --off --every 2": "--off can only be combined",
+    "kill-redis --host h1,h2": "--host h2 cannot be used",
     "wipe-redis --yes --host h9": 'no host "h9"',
 }
 
@@ -269,7 +269,7 @@ def test_an_inner_block_cannot_take_the_fault_of_an_outer_one(
     fault = partial(getattr(faultline.Cluster(cluster.path), command), for_=600, **options)
     with fault(host="h1"):
         outer = records(cluster)
-        with pytest.raises(faultline.Error, match="h1 worker-0 has this fault from an outer block"):
+        with pytest.raises(faultline.Error, match=r"h1 worker-0 .* outer block"):
             fault(all=True)
         with fault(host="h2", random=True):
             assert len(records(cluster)) == 2

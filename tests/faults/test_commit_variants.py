@@ -36,11 +36,11 @@ def test_crash_and_verdict(workers: list[Worker], folder: Path) -> None:
         ends[commit] = cluster.json("start-job", *job, "--workers", "1")
     assert ends["fcall"]["words"] == [["three", 600], ["two", 400], ["one", 200]]
     assert "warning" not in ends["fcall"]
-    assert "pipeline is not atomic" in ends["pipeline"]["warning"]
+    assert "pipeline, which is not atomic" in ends["pipeline"]["warning"]
     said = cluster.fab("verify", "--job", "fcall").stdout
-    assert "in the sorted set, which has all counts" in said
+    assert "sorted set, which holds all" in said
     said = cluster.fab("verify", "--job", "pipeline", code=1).stdout
-    assert "(published): 'one': expected 200, found 400" in said
+    assert "(published): expected 200 for 'one', found 400" in said
     # A job is what it was started with, and what is new is added
     job = ("--input", f"{folder}/*.txt", "--name", "fcall", "--commit", "delta")
     assert "--commit fcall" in cluster.fab("start-job", *job, code=2).stderr

@@ -148,7 +148,7 @@ def test_another_mount_in_the_place_of_the_disk_is_left_alone(cluster: TestClust
     try:
         (point / "theirs").touch()
         for command in ("power-cut", "fill-disk"):
-            assert "has another disk" in cluster.fab(command, code=1).stderr
+            assert "disk other than" in cluster.fab(command, code=1).stderr
         assert cluster.json("power-cut", "--all", code=1)["killed"] == []
         assert os.listdir(point) == ["theirs"]
         assert cluster.all_run("h1")
@@ -212,7 +212,7 @@ def test_the_dashboard_cuts_a_host_and_starts_it(
 ) -> None:
     with dashboard(cluster, tmp_path) as page:
         browser.get(page)
-        poll(lambda: browser.find_element(By.ID, "state").text == "all programs run")
+        poll(lambda: browser.find_element(By.ID, "state").text == "all programs are running")
         cut, on = (
             browser.find_element(By.CSS_SELECTOR, f'button[data-run^="{run} --host h2"]')
             for run in ("power-cut", "power-on")
@@ -221,11 +221,11 @@ def test_the_dashboard_cuts_a_host_and_starts_it(
         poll(on.is_displayed)
         assert "h2: without power" in browser.find_element(By.ID, "faults").text
         on.click()
-        poll(lambda: browser.find_element(By.ID, "state").text == "all programs run")
+        poll(lambda: browser.find_element(By.ID, "state").text == "all programs are running")
         assert browser.get_log("browser") == []
 
 
 @pytest.mark.parametrize("command", ["power-cut", "fill-disk"])
 def test_without_the_key_it_is_refused(command: str, tmp_path: Path) -> None:
     with netns_cluster(tmp_path) as cluster:
-        assert 'write disk = "2GiB" under [cluster]' in cluster.fab(command, code=2).stderr
+        assert 'disk = "2GiB" under [cluster]' in cluster.fab(command, code=2).stderr

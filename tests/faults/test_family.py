@@ -133,8 +133,8 @@ def test_an_exit_ends_all_processes_and_is_listed(cluster: TestCluster) -> None:
         old = running(cluster)
         (cluster.folder("h1") / "programs/node/exit").write_text(f"{code:d}")
         poll(lambda old=old: not any(map(lives, old)))
-    assert exits(cluster) == [*earlier, "exited with status 70", "ended by SIGSEGV"]
-    assert "h1 node: ended by SIGSEGV; no fault caused that" in cluster.fab("faults").stdout
+    assert exits(cluster) == [*earlier, "exited with status 70", "killed by SIGSEGV"]
+    assert "h1 node: killed by SIGSEGV (not caused by a fault)" in cluster.fab("faults").stdout
     assert "(exit status 70;" in (cluster.folder("h1") / "log/supervisord.log").read_text()
 
 
@@ -143,7 +143,7 @@ def test_a_killed_reaper_leaves_nothing_beside_the_next_start(cluster: TestClust
     old, reaper = running(cluster), cluster.programs("h1")["node"]
     os.kill(reaper, signal.SIGKILL)
     poll(lambda: cluster.programs("h1").get("node", reaper) != reaper)
-    poll(lambda: exits(cluster)[-1:] == ["ended because its reaper was killed"])
+    poll(lambda: any("(the reaper) was killed" in text for text in exits(cluster)[-1:]))
     assert not any(map(lives, old))
     cluster.fab("stop", "--for", "10m")
     assert_down(cluster)
@@ -172,7 +172,7 @@ def test_a_kill_lasts(cluster: TestCluster) -> None:
     last = api.faults()["faults"][-1]
     assert last["fault"] == "kill"
     assert last["ended"] - asked > 0.9
-    with pytest.raises(faultline.Error, match="keep it down by for_"), api.kill():
+    with pytest.raises(faultline.Error, match="for_=SECONDS to keep"), api.kill():
         pass
 
 
@@ -193,11 +193,11 @@ def test_a_stop_that_waits_says_so(cluster: TestCluster) -> None:
     cluster.fab("restart")
     running(cluster)
     stubborn.unlink()
-    assert "outlives SIGTERM by 10 s" in cluster.fab("stop", "--for", "10m").stderr
+    assert "10 s after SIGTERM" in cluster.fab("stop", "--for", "10m").stderr
     assert_down(cluster)
     cluster.fab("start")
     log = cluster.fab("logs", "--host", "h1", "--process", "node").stdout
-    assert "(python3): no end within 10 s of SIGTERM" in log
+    assert "(python3), still running 10 s after SIGTERM" in log
 
 
 @with_groups

@@ -60,7 +60,7 @@ def test_stopped_until_its_deadline_and_until_start_redis(cluster: TestCluster) 
     admin(cluster, "h1").set("{job}:probe", "kept")
     cluster.fab("stop-redis", *LONG)
     assert pid(cluster) == 0
-    assert "redis does not run" in cluster.fab("kill-redis", code=1).stderr
+    assert "redis is not running" in cluster.fab("kill-redis", code=1).stderr
     # Said again it has another deadline, and another end
     cluster.fab("stop-redis", "--for", "1")
     poll(lambda: not records(cluster), 1 + LATE)
@@ -69,7 +69,7 @@ def test_stopped_until_its_deadline_and_until_start_redis(cluster: TestCluster) 
     cluster.fab("stop-redis", *LONG)
     assert len(cluster.json("start-redis", "--host", "h1")["healed"]) == 1
     assert pid(cluster)
-    assert "nothing to end" in cluster.fab("start-redis").stdout
+    assert "nothing to heal" in cluster.fab("start-redis").stdout
 
 
 @pytest.mark.parametrize("kill", ["kill-redis", "kill --process redis"])
@@ -139,7 +139,7 @@ def test_wiped_while_it_saves(cluster: TestCluster) -> None:
     client.bgsave()
     poll(lambda: client.info("persistence")["rdb_bgsave_in_progress"])
     said = cluster.fab("wipe-redis", code=2).stderr
-    assert "add --yes" in said
+    assert "--yes" in said
     found = cluster.json("wipe-redis", "--host", "h1", "--yes")
     assert found["wiped"] == [{"host": "h1", "target": "redis", "pid": before}]
     assert not os.path.exists(f"/proc/{before}")

@@ -72,15 +72,15 @@ def test_chance_can_be_repeated(inventory: Inventory) -> None:
 
 
 REFUSED: dict[str, dict[str, Any]] = {
-    "--host: no host": {"host": "h1,h9"},
-    "allowed are h1": {"process": "redis", "host": "h2"},
-    'there is none: did you mean "node"': {"process": "nodes"},
+    "--host: There is no host": {"host": "h1,h9"},
+    "Choose from h1": {"process": "redis", "host": "h2"},
+    'Did you mean "node"': {"process": "nodes"},
     "--worker cannot be combined": {"process": "redis", "worker": 0},
-    "from 0 to 3": {"worker": 4},
-    "--worker 'x'": {"worker": "x"},
-    "exclude each other": {"all": True, "random": True},
-    "with --random only": {"seed": 0},
-    "--seed '-1'": {"random": True, "seed": -1},
+    "between 0 and 3": {"worker": 4},
+    "got 'x'": {"worker": "x"},
+    "cannot be used together": {"all": True, "random": True},
+    "--seed requires --random": {"seed": 0},
+    "got '-1'": {"random": True, "seed": -1},
 }
 
 

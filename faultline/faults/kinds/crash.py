@@ -60,7 +60,7 @@ def crash_worker(
             raise UsageError("--off can only be combined with --host and --worker.")
         return end(request, CRASH_WORKER)
     if at is None:
-        raise UsageError(f"--at is required. Choose from: {', '.join(POINTS)}.")
+        raise UsageError(f"--at is required. Choose from {', '.join(POINTS)}.")
     point = one_of(*POINTS).option("--at", at)
     if once and probability is not None:
         raise UsageError("--once and --probability cannot be used together.")

@@ -128,7 +128,7 @@ def _spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> P
 def _names(option: str, names: list[str], hosts: list[str]) -> list[str]:
     for name in names:
         if name not in hosts:
-            raise UsageError(f"Unknown host {name!r} in {option}. Choose from: {', '.join(hosts)}.")
+            raise UsageError(f"Unknown host {name!r} in {option}. Choose from {', '.join(hosts)}.")
     return names
 
 
@@ -154,7 +154,7 @@ def _links(inventory: Inventory, links: Cuts) -> Cuts:
     for _, replica in links:
         if replica not in replicas:
             raise UsageError(
-                f"--links cannot target {replica}, which has no Redis. Choose from:"
+                f"--links cannot target {replica}, which has no Redis. Choose from"
                 f" {', '.join(replicas)}."
             )
     return links

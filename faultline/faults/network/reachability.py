@@ -98,7 +98,7 @@ def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
 
 
 def matrix_lines(rows: dict[str, Row]) -> list[str]:
-    """Format the matrix as lines of text."""
+    """Format the reachability matrix as a table."""
     return table_lines(
         {a: {b: "no" if reason else "yes" for b, reason in row.items()} for a, row in rows.items()}
     )

@@ -36,7 +36,7 @@ def isolate(hosts: Sequence[str], alone: Iterable[str]) -> Cuts:
 
 
 def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
-    """Cut all links between groups. A host in two groups is a bridge between them."""
+    """Disconnect the groups from each other. A host in two groups is a bridge between them."""
     sets = [set(group) for group in members]
     return frozenset(
         (a, b) for a, b in pairs(hosts) if not any(a in group and b in group for group in sets)

@@ -1,4 +1,4 @@
-"""Limit a program's CPU time through its control group, and measure the effect."""
+"""Limit a program's CPU time through its cgroup, and measure the effect."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,8 +1,8 @@
-"""The scaler: starts and stops a host's extra workers at the driver's request.
+"""Start and stop a host's extra workers at the driver's request.
 
     python -I -m provision.agent.programs.scaler
 
-supervisord runs the scaler as root in the host's data folder, and passes it the requests that the
+supervisord runs the scaler as root in the host's data directory and forwards the requests that the
 driver prints (wc/driver/queueing/worker_scale.py). The driver can therefore ask for a number of
 workers, but has no other power over supervisord. A request expires after REQUEST_SECONDS, in case
 the driver has died. If several streams make requests, the largest one applies.

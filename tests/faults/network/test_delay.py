@@ -131,7 +131,7 @@ def test_a_delay_without_effect_fails(without_netem: TestCluster) -> None:
         answer = partition(cluster, code=1, one_way="h1:h2", delay=30)
     finally:
         cluster.connector("h2").run(f"iptables -w -t mangle -D {rule}")
-    assert "the delay has no effect" in answer["errors"][0]["error"]
+    assert "delay had no effect" in answer["errors"][0]["error"]
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
 
 

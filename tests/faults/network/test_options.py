@@ -33,27 +33,27 @@ def written(folder: Path, hosts: int, **tables: Any) -> Inventory:
 
 
 REFUSED = [
-    ({"isolate": "h9"}, "--isolate: no host 'h9': there are h1, h2, h3"),
-    ({"isolate": ""}, "--isolate is empty"),
-    ({"isolate": "h1", "ring": True}, "--isolate and --ring exclude each other"),
-    ({"groups": "h1|h2"}, "--groups: h3 is in none"),
-    ({"groups": "h1,h2,h3"}, "nothing would be cut"),
-    ({"one_way": "h1"}, "allowed are pairs such as h1:h2"),
-    ({"one_way": "h1:h1"}, "allowed are two different hosts"),
-    ({"links": "h1:h4"}, "no host 'h4'"),
-    ({"links": "h1:h2", "rate": "1mbit"}, "--links: allowed with --loss"),
-    ({"links": "h1:h2", "port": "7000"}, "so --port is not allowed"),
-    ({"port": "7000,http"}, "--port 'http': allowed is a whole number from 1 to 65535"),
-    ({"seed": "4"}, "--seed: allowed with --random only"),
-    ({"random": True, "seed": "x"}, "a whole number from 0"),
-    ({"loss": "0"}, "from 0.01 to 100"),
-    ({"loss": "all"}, "from 0.01 to 100"),
-    ({"rate": "fast"}, "--rate 'fast': allowed is 1 to 999999 kbit"),
+    ({"isolate": "h9"}, "'h9' in --isolate. Choose from h1, h2, h3"),
+    ({"isolate": ""}, "--isolate must not be empty"),
+    ({"isolate": "h1", "ring": True}, "--isolate and --ring cannot"),
+    ({"groups": "h1|h2"}, "h3 is missing from --groups"),
+    ({"groups": "h1,h2,h3"}, "no effect"),
+    ({"one_way": "h1"}, "pairs of hosts such as h1:h2"),
+    ({"one_way": "h1:h1"}, "two different hosts"),
+    ({"links": "h1:h4"}, "Unknown host 'h4'"),
+    ({"links": "h1:h2", "rate": "1mbit"}, "with --loss, but not with --rate"),
+    ({"links": "h1:h2", "port": "7000"}, "cannot be used with --port"),
+    ({"port": "7000,http"}, "--port must be an integer between 1 and 65535, got 'http'"),
+    ({"seed": "4"}, "--seed requires --random"),
+    ({"random": True, "seed": "x"}, "an integer between 0"),
+    ({"loss": "0"}, "between 0.01 and 100"),
+    ({"loss": "all"}, "between 0.01 and 100"),
+    ({"rate": "fast"}, "1 to 999999 followed by kbit"),
     ({"rate": "1mbit; reboot"}, "--rate"),
-    ({"delay": "50"}, "--delay '50': allowed is a duration from 0.1ms to 30s: in seconds, or with"),
-    ({"delay": "0ms"}, "--delay '0ms': allowed is a duration from 0.1ms"),
-    ({"delay": "1m"}, "allowed is a duration from 0.1ms to 30s"),
-    ({"jitter": "1ms"}, "--jitter: allowed with --delay only"),
+    ({"delay": "50"}, "in seconds, or with a unit"),
+    ({"delay": "0ms"}, "--delay must be a duration between 0.1ms"),
+    ({"delay": "1m"}, "between 0.1ms and 30s"),
+    ({"jitter": "1ms"}, "--jitter requires --delay"),
 ]
 
 
@@ -65,13 +65,13 @@ def test_refused(inventory: Inventory, shape: dict[str, Any], message: str) -> N
 
 def test_fewer_hosts_and_one_redis(tmp_path: Path) -> None:
     alone = written(tmp_path, 1)
-    with pytest.raises(UsageError, match="no links to others"):
+    with pytest.raises(UsageError, match="only one host"):
         parse_partition(alone, PartitionOptions())
     assert parse_partition(alone, PartitionOptions(links="h1:h1"))[0].links == {("h1", "h1")}
     with pytest.raises(UsageError, match="--ring needs at least 3"):
         parse_partition(written(tmp_path, 2), PartitionOptions(ring=True))
     single = written(tmp_path, 3, redis={"replication": "single"})
-    with pytest.raises(UsageError, match="h2 has no Redis: allowed are h1"):
+    with pytest.raises(UsageError, match=r"h2.* has no Redis.* h1"):
         parse_partition(single, PartitionOptions(links="h1:h2"))
 
 

@@ -68,7 +68,7 @@ def test_a_port_is_cut_and_nothing_else(cluster: TestCluster) -> None:
     assert not measured["h1"][f"h2:{PORT}"]
     assert not measured["h2"][f"h1:{PORT}"]
     assert measured["h3"][f"h1:{PORT}"]
-    assert f"no packets of ports 9, {PORT} from h1" in answer["faults"][0]["text"]
+    assert f"no packets on ports 9, {PORT} from h1" in answer["faults"][0]["text"]
     healed = heal(cluster)
     assert healed["reachable"]
     assert healed["reachability"]["h1"][f"h2:{PORT}"]
@@ -181,7 +181,7 @@ def test_heal_says_what_it_cannot_mend(cluster: TestCluster) -> None:
         assert answer["reachable"] is False
         assert answer["reachability"]["h2"]["h1"] is False
         assert answer["reachability"]["h2"]["h3"] is True
-        assert any("does not reach h1" in one["error"] for one in answer["errors"])
+        assert any("Cannot reach h1" in one["error"] for one in answer["errors"])
     finally:
         connector.run("iptables -w -D INPUT -s 198.18.0.2 -j DROP")
 
@@ -225,11 +225,11 @@ def test_with_in_python_heals_at_the_end(cluster: TestCluster) -> None:
             assert one_way(cluster) == {("h3", "h2")}
         assert one_way(cluster) == {("h2", "h3"), ("h3", "h2")}
     # If the deadline comes before the block's end; expect to be told
-    with pytest.raises(faultline.Error, match="ended by itself after 1 s"):  # noqa: SIM117
+    with pytest.raises(faultline.Error, match="expired after 1 s"):  # noqa: SIM117
         with python.partition(isolate="h3", for_=1):
             poll(lambda: not records(cluster))
     # If no host has that name; expect the reason, and what was printed
-    with pytest.raises(faultline.Error, match="no host 'h9'") as refused:
+    with pytest.raises(faultline.Error, match="Unknown host 'h9'") as refused:
         python.partition(isolate="h9")
     assert refused.value.exit_code == 2
     assert refused.value.answer["error"]["kind"] == "usage"

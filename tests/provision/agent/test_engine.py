@@ -295,11 +295,11 @@ def test_a_pause_ends_with_its_process(data: Data) -> None:
             assert (processes.look(pid).state, len(data.list())) == ("T", 1)
             os.kill(pid, signal.SIGKILL)
             poll(lambda: data.list() == [] and data.nothing_left(), LATE)
-            assert "idle does not run" in data.begin(fault=Pause(program="idle"), code=1)
+            assert "idle is not running" in data.begin(fault=Pause(program="idle"), code=1)
             assert "no program named none" in data.begin(fault=Pause(program="none"), code=1)
         finally:
             supervisord.terminate()
-    assert "supervisord does not answer" in data.begin(fault=Pause(program="node"), code=1)
+    assert "supervisord is not responding" in data.begin(fault=Pause(program="node"), code=1)
 
 
 @pytest.mark.parametrize(
@@ -339,8 +339,8 @@ def test_a_damaged_record_is_named(data: Data, text: str) -> None:
     path.write_text(text)
     for request in (ListFaults(), EndFaults()):
         said = data.call(request, code=1)
-        assert said.startswith(f"{path}: damaged: ")
-        assert said.endswith("undo that fault by hand, then remove the file")
+        assert f"{path} is damaged" in said
+        assert "by hand, then remove the file" in said
 
 
 def test_a_command_that_takes_too_long_ends_with_all_that_it_started(

@@ -96,7 +96,7 @@ def test_a_program_starts_where_namespaces_are_refused() -> None:
     require_root()
     done = run(["setpriv", "--bounding-set=-sys_admin"], ["name=h1", "memory", "user"], "hostname")
     assert done.stdout == f"{socket.gethostname()}\n"
-    assert "this program shares this machine's name and shared memory" in done.stderr
+    assert "machine's hostname and shared memory" in done.stderr
 
 
 def test_a_user_without_an_entry_in_passwd_gets_one() -> None:

@@ -1,0 +1,19 @@
+"""What fault commands print when hosts are unreachable."""
+
+import pytest
+
+from faultline.faults.answers import Answer
+from faultline.faults.network import reachability
+from faultline.faults.report import FaultReport
+from provision.reporting.result import Listener
+
+
+@pytest.mark.parametrize("target", ["h1", "h1 redis"])
+def test_error_mentions_the_host_once(target: str) -> None:
+    report = FaultReport(Listener(), Answer())
+    report.fail(target, ConnectionError("h1: Timed out."))
+    assert report.listener.warnings == [f"{target}: Timed out."]
+
+
+def test_no_table_when_no_host_responds() -> None:
+    assert reachability.matrix_lines({}) == []
