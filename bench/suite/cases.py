@@ -107,7 +107,7 @@ def measure(
     axis: str = "",
     slow_seconds: float = SLOW_SECONDS,
 ) -> Table:
-    """Run the cases in turn. A case that fails is not run again."""
+    """Run the cases in interleaved rounds. A case that fails is not run again."""
     rows = [Row(case.system, case.at, case.size, case.files) for case in cases]
     for number in range(1, runs + 1):
         for case, row in zip(cases, rows, strict=True):

@@ -135,7 +135,7 @@ def slopes(table: Table) -> list[str]:
 
 
 def step(axis: str, few: Row, many: Row) -> str:
-    """Return a sentence that compares the costs of two sizes."""
+    """Describe how the costs change between two input sizes."""
     parts = []
     for words, cost in COSTS:
         points = _points([few, many], cost)

@@ -17,11 +17,11 @@ PAGE = {"host": "127.0.0.1:8787"}
     [
         (TOKEN, PAGE, ""),
         (TOKEN, PAGE | {"origin": "http://127.0.0.1:8787"}, ""),
-        ("", PAGE, "lacks its token"),
-        ("ä", PAGE, "lacks its token"),
-        (TOKEN, PAGE | {"origin": "http://evil.example"}, "own page"),
-        (TOKEN, PAGE | {"origin": "http://127.0.0.1:9999"}, "own page"),
-        (TOKEN, PAGE | {"origin": "null"}, "own page"),
+        ("", PAGE, "token"),
+        ("ä", PAGE, "token"),
+        (TOKEN, PAGE | {"origin": "http://evil.example"}, "Cross-origin"),
+        (TOKEN, PAGE | {"origin": "http://127.0.0.1:9999"}, "Cross-origin"),
+        (TOKEN, PAGE | {"origin": "null"}, "Cross-origin"),
         # A website whose name leads to 127.0.0.1
         (TOKEN, {"host": "evil.example:8787"}, "127.0.0.1"),
         (TOKEN, {}, "127.0.0.1"),

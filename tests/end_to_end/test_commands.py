@@ -27,7 +27,7 @@ def fab(*arguments: str) -> str:
 
 def test_the_option_that_was_typed_is_named(cluster: TestCluster) -> None:
     refused = cluster.fab("logs", "--host", "h9", "--process", "redis", code=2).stderr
-    assert refused.startswith("--host: no host")
+    assert re.match(r'--host: .*no host "h9"', refused), refused
 
 
 def test_every_command_explains_itself() -> None:
@@ -38,7 +38,7 @@ def test_every_command_explains_itself() -> None:
     for name in names:
         text = " ".join(fab("--help", name).split())
         assert re.search(rf"Example: fab {name}\b", text), name
-        assert "--json print one JSON object on standard output" in text, name
+        assert re.search(r"--json Print [^.]*JSON", text), name
 
 
 @pytest.mark.parametrize("unbuffered", ["", "1"], ids=["at the end", "at once"])
@@ -172,4 +172,4 @@ def readable(path: Path) -> bytes:
 def test_fabrics_hosts_limit_a_command(cluster: TestCluster) -> None:
     assert [*cluster.json("-H", "h1,h3", "provision", "--check")["hosts"]] == ["h1", "h3"]
     # An empty variable of a script must not mean all hosts.
-    assert "one host name or more" in cluster.fab("provision", "--check", "-H", "", code=2).stderr
+    assert "one or more host" in cluster.fab("provision", "--check", "-H", "", code=2).stderr

@@ -73,7 +73,8 @@ def test_interrupted_and_run_again(
     assert "Traceback" not in err or f"{CHECKOUT}/fabfile.py" not in err
     if moment is followed:
         assert process.returncode == 130
-        assert f"job {job} keeps running; follow it: fab start-job --name {job}" in out
+        assert f"{job} is still running" in out
+        assert f"fab start-job --name {job}" in out
     # Expect no question of the first one to be left running, and the second to complete the job
     until(lambda: not questions(cluster))
     again = answer_of(start(cluster, *given, "--json", "--top", "all"))
@@ -87,7 +88,7 @@ def test_two_that_start_the_same_job_at_once(cluster: TestCluster, bible: Corpus
     both = [start(cluster, *given) for _ in range(2)]
     for process in both:
         out, err = process.communicate(timeout=JOB_SECONDS)
-        assert process.returncode == 0 or "was started before" in err, f"{out}\n{err}"
+        assert process.returncode == 0 or "already started" in err, f"{out}\n{err}"
     assert same(count_of(answer_of(start(cluster, *given))), bible.counts)
 
 

@@ -105,7 +105,7 @@ def test_words_are_the_same_as_of_other_engines_and_of_start_job(
     # Only what is asked for is left
     assert ".mr-words" not in jobs_on_disk(cluster)
     assert "mr-words" in cluster.fab("verify", "--job", "mr-words").stdout
-    assert "did map tasks only" in cluster.fab("verify", "--job", "mr-words-map", code=2).stdout
+    assert "only ran the map" in cluster.fab("verify", "--job", "mr-words-map", code=2).stdout
     (folder / "words/part-00001").write_bytes(b"")
     assert "part-00001" in cluster.fab("verify", "--job", "mr-words", code=1).stdout
     found = cluster.json("verify", "--job", "mr-words", code=1)
@@ -154,7 +154,7 @@ def test_an_app_that_fails(cluster: TestCluster, folder: Path) -> None:
     given = options(app, f"{folder}/numbers", folder / "out", "--name", "mr-fails")
     process = start(cluster, *given, command="map-reduce")
     out, err = ended(process, 1)
-    where = f"{app}, line 3, map of the record at {folder}/numbers, byte 3"
+    where = f"{app}, line 3: map() failed on the record at {folder}/numbers, byte 3"
     assert where in " ".join(out.split())
     assert "fab logs --job mr-fails-map" in " ".join(err.split())
     assert "now x" in cluster.fab("logs", "--job", "mr-fails-map").stdout
@@ -175,9 +175,10 @@ def test_tasks_that_hang_and_die(cluster: TestCluster, folder: Path) -> None:
     given = options(app, f"{folder}/*.txt", folder / "out", "--task-timeout", "1s")
     out, _ = ended(start(cluster, *given, command="map-reduce"), 1)
     for reason in (
-        "not done after 1 s (--task-timeout)",
-        "its process died of SIGKILL",
-        "its process ended by itself, with exit code 3",
+        "timed out after 1 s",
+        "--task-timeout",
+        "killed by SIGKILL",
+        "exit code 3",
     ):
         assert reason in " ".join(out.split())
 
@@ -202,9 +203,9 @@ def test_small_files_share_tasks_and_a_bad_one_is_named(cluster: TestCluster, fo
     ("app", "more", "reason"),
     [
         ("def map(:", (), "app.py, line 1: SyntaxError"),
-        ("map = reduce = len", ("--arg", "x=1"), "it has no argument x"),
-        ("map = reduce = len", ("--keep", "/tmp/x"), "--keep: not with --engine cluster"),
-        ("map = reduce = len", ("--input", "/no/such"), "no file matches /no/such"),
+        ("map = reduce = len", ("--arg", "x=1"), "no argument named x"),
+        ("map = reduce = len", ("--keep", "/tmp/x"), "--keep cannot be used with --engine"),
+        ("map = reduce = len", ("--input", "/no/such"), "No files match /no/such"),
         ("map = reduce = len", ("--name", "x" * 61), "at most 60 characters"),
         ("map = len\ndef reduce(k, v): import nox", (), "line 2: ModuleNotFoundError: No module"),
     ],
@@ -235,7 +236,7 @@ def test_interrupted_and_taken_up_again(
     cluster.fab("map-reduce", *given)
     assert parts(folder / "out") == expected
     refused = cluster.json("map-reduce", *given, code=2)["error"]["message"]
-    assert "exists; choose another, or remove it" in refused
+    assert "already exists" in refused
 
 
 def test_a_cancelled_job_leaves_nothing(cluster: TestCluster, folder: Path) -> None:

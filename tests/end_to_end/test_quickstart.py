@@ -61,7 +61,7 @@ def test_interrupted_and_run_again(tmp_path: Path, text: Path) -> None:
         with start() as run:
             shown = run.communicate()[0]
         assert run.returncode == 0, shown
-        assert "recounted serially" in shown
+        assert "matches an independent recount" in shown
         cluster.fab("destroy", "--yes")
         assert not namespaces.of_cluster(cluster.name)
         assert not cluster.folder("h1").parent.exists()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -86,7 +87,7 @@ def student() -> Iterator[Student]:
             check=False,
         )
         if allowed.returncode:
-            pytest.skip(f"this machine allows no user namespaces: {allowed.stderr.strip()}")
+            pytest.skip(f"needs user namespaces: {allowed.stderr.strip()}")
         subprocess.run(["git", "clone", "-q", CHECKOUT, home / CLONE], check=True)
         (home / CLONE / ".venv").symlink_to(CHECKOUT / ".venv")
         for wheels in cache().glob("wheels/" + "[0-9a-f]" * 16):  # not those being downloaded
@@ -103,7 +104,7 @@ def student() -> Iterator[Student]:
 def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
     printed = student.types("scripts/quickstart")
     assert "valid: " in printed
-    assert "recounted serially" in printed
+    assert "matches an independent recount" in printed
     # Given hosts of the user's own. Expect root not to see them
     assert not Path("/var/lib/faultline/lab").exists()
     assert not Path("/run/netns/fl-lab-h1").exists()
@@ -121,7 +122,7 @@ def test_an_ordinary_user_types_what_the_readme_says(student: Student) -> None:
         " fab exec --host h1 'ip address'"
     )
     assert "198.18.0.1/24" in printed
-    assert "round trip" in student.types(".venv/bin/fab partition --delay 50ms --for 10m")
+    assert "round-trip" in student.types(".venv/bin/fab partition --delay 50ms --for 10m")
     # If they are destroyed. Expect neither a process nor a file of theirs
     student.types(".venv/bin/fab destroy --yes")
     poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
@@ -146,24 +147,26 @@ def test_a_program_sees_the_user_and_its_host(student: Student) -> None:
 def test_what_needs_root_is_refused_before_it_starts(student: Student) -> None:
     inventory = "sed 's/^per_host/user = \"nobody\"\\n&/' inventory.toml >own.toml"
     printed = student.types(f"{inventory}; .venv/bin/fab provision --inventory own.toml", code=2)
-    assert '[workers] user = "nobody" needs another user' in printed
+    assert '[workers] user = "nobody" requires root' in printed
     printed = student.types(".venv/bin/fab grade labs/reference", code=2)
-    assert "which only the machine's root can make. Type:\nsudo " in printed
+    assert "requires root" in printed
+    assert "\nsudo " in printed
     inventory = 'sed \'/^connection/s/"auto"/"netns"/\' inventory.toml >own.toml'
     status = f"{inventory}; .venv/bin/fab status --inventory own.toml"
     printed = student.types(status, code=2, place=ELSEWHERE)
     assert "Operation not permitted" in printed
-    assert "use hosts over SSH, or type:\nsudo " in printed
+    assert "SSH" in printed
+    assert "\nsudo " in printed
 
 
 def test_a_user_who_can_make_no_namespaces_gets_plain_processes(student: Student) -> None:
     slow = ".venv/bin/fab slow-worker --cpu 50; .venv/bin/fab restore-worker"
     printed = student.types(f"scripts/quickstart; {slow}", place=ELSEWHERE)
-    assert "hosts are plain processes on 127." in printed
-    assert "recounted serially" in printed
+    assert "plain processes on 127." in printed
+    assert "matches an independent recount" in printed
     # Expect the cluster to keep its kind where namespaces are allowed
     printed = student.types(".venv/bin/fab partition")
-    assert "no firewall is involved" in printed
+    assert "no firewall" in printed
     student.types(".venv/bin/fab destroy --yes")
     poll(lambda: subprocess.run(["pgrep", "-u", student.name], check=False).returncode == 1)
     assert not list(student.home.glob(".local/share/faultline/*/hosts"))
@@ -174,4 +177,4 @@ def test_clients_with_a_library_in_c_need_no_root(student: Student) -> None:
     """Expect plain pytest to reach PostgreSQL, which refuses root, and to find its stale reads."""
     pytest_here = "cd examples/postgres; PYTHONPATH=$OLDPWD $OLDPWD/.venv/bin/python -m pytest"
     printed = student.types(pytest_here, code=1)
-    assert "\ninvalid: no order explains" in printed, printed
+    assert re.search(r"\ninvalid: .* not linearizable", printed), printed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import sys
@@ -30,7 +31,7 @@ def run(*command: str | Path, code: int, cwd: Path = CHECKOUT) -> subprocess.Com
 def test_help_from_anywhere_by_any_python(script: str, tmp_path: Path) -> None:
     # Given a python3 without packages, and another folder than the project's
     if not (CHECKOUT / ".venv/bin/python").exists():
-        pytest.skip("there is no .venv here, which the script would go on in")
+        pytest.skip("needs the .venv directory")
     # If help is asked for; expect it, with an example and exit codes
     done = run(sys.executable, "-S", CHECKOUT / "scripts" / script, "--help", code=0, cwd=tmp_path)
     for word in ("Example:", "Exit code", "--inventory", "--json"):
@@ -43,27 +44,25 @@ def test_without_an_environment(script: str, tmp_path: Path) -> None:
     shutil.copytree(CHECKOUT / "scripts", tmp_path / "scripts")
     # If a script is started; expect to be told what to run
     done = run(sys.executable, "-S", tmp_path / "scripts" / script, "--help", code=2)
-    assert f"{tmp_path}/.venv/bin/python is not there: run scripts/quickstart" in done.stderr
+    assert f"{tmp_path}/.venv/bin/python" in done.stderr
+    assert "scripts/quickstart" in done.stderr
 
 
 WRONG = {
-    "no option": ([], "no option: allowed are --from HOSTS --to HOSTS, --export"),
-    "half a pair": (["--from", "h1"], "--from: allowed are"),
+    "no option": ([], "--from HOSTS --to HOSTS.*--export.*no options"),
+    "half a pair": (["--from", "h1"], "--from HOSTS --to HOSTS.*got --from"),
     "two things at once": (
         ["--from", "h1", "--to", "h2", "--file", "x"],
-        "--file, --from, --to: allowed are",
+        "got --file, --from, --to",
     ),
-    "an unknown replica": (
-        ["--from", "h1", "--to", "h9"],
-        "allowed are h1, h2, h3",
-    ),
-    "no replica": (["--from", ",", "--to", "h1"], "--from: allowed is one host name or more"),
-    "two exports": (["--export", "h1,h2", "--file", "x"], "--export h1,h2: allowed is one host"),
+    "an unknown replica": (["--from", "h1", "--to", "h9"], "h9.*h1, h2, h3"),
+    "no replica": (["--from", ",", "--to", "h1"], "--from.*one or more host"),
+    "two exports": (["--export", "h1,h2", "--file", "x"], "--export.*single host.*h1,h2"),
     "no folder": (
         ["--export", "h1", "--file", "/nowhere/x.tar"],
-        "--file '/nowhere/x.tar': allowed is a file in a folder that exists",
+        "--file.*existing directory.*/nowhere/x.tar",
     ),
-    "no file": (["--import", "/nowhere/x.tar", "--to", "h1"], "'/nowhere/x.tar': no such file"),
+    "no file": (["--import", "/nowhere/x.tar", "--to", "h1"], "existing file.*/nowhere/x.tar"),
 }
 
 
@@ -77,5 +76,5 @@ def test_wrong_usage(case: str, tmp_path: Path) -> None:
     # If options do not fit together; expect what is allowed, and exit code 2
     script = CHECKOUT / "scripts/merge_counters"
     done = run(sys.executable, script, *arguments, "--inventory", inventory, code=2)
-    assert message in done.stderr
+    assert re.search(message, done.stderr), done.stderr
     assert "Traceback" not in done.stderr

@@ -81,4 +81,4 @@ def test_without_root_it_refuses_before_anything_else() -> None:
     user = "id() { echo 1000; }; sudo() { return 1; }"
     done = bash(f"{user}; require_debian; echo installs", "setup.sh")
     assert (done.returncode, done.stdout) == (2, "")
-    assert "sudo refuses it" in done.stderr
+    assert "sudo denied" in done.stderr

@@ -45,18 +45,18 @@ def test_help_names_every_command_and_what_is_installed(
     ("arguments", "said"),
     [
         ((), "Usage: scripts/vms COMMAND"),
-        (("fly",), "fly: no such command; there are up, status, ssh and down"),
-        (("up", "--memory"), "--memory: needs a value"),
-        (("up", "--memory", "much"), "--memory much: allowed is a whole number from 384 to 65536"),
-        (("up", "--memory", "64"), "--memory 64: allowed is a whole number from 384 to 65536"),
-        (("up", "--cpus", "0"), "--cpus 0: allowed is a whole number from 1 to 64"),
-        (("up", "--cpus", "-1"), "--cpus -1: allowed is a whole number from 1 to 64"),
-        (("up", "--accel", "xen"), "--accel xen: allowed are auto, kvm and tcg"),
-        (("up", "--image"), "up: unknown option --image"),
-        (("down", "--memory", "768"), "down: unknown option --memory"),
-        (("status", "v1"), "status: unknown option v1"),
-        (("ssh",), "ssh: which machine? v1 v2 v3"),
-        (("ssh", "v9"), "no machine v9: there are v1 v2 v3"),
+        (("fly",), "'fly'.*up, status, ssh or down"),
+        (("up", "--memory"), "--memory.*a value"),
+        (("up", "--memory", "much"), "--memory.*384 and 65536.*'much'"),
+        (("up", "--memory", "64"), "--memory.*384 and 65536.*'64'"),
+        (("up", "--cpus", "0"), "--cpus.*1 and 64.*'0'"),
+        (("up", "--cpus", "-1"), "--cpus.*1 and 64.*'-1'"),
+        (("up", "--accel", "xen"), "--accel.*auto, kvm or tcg.*'xen'"),
+        (("up", "--image"), "Unknown option --image.*up"),
+        (("down", "--memory", "768"), "Unknown option --memory.*down"),
+        (("status", "v1"), "Unknown option v1.*status"),
+        (("ssh",), "machine name.*v1 v2 v3"),
+        (("ssh", "v9"), "'v9'.*v1 v2 v3"),
     ],
 )
 def test_wrong_usage_is_refused_before_anything_is_done(
@@ -67,7 +67,7 @@ def test_wrong_usage_is_refused_before_anything_is_done(
     done = vms(*arguments, folder=str(tmp_path / "machines"))
     # Expect the value, what is allowed, exit code 2, and nothing made
     assert done.returncode == 2
-    assert said in done.stderr
+    assert re.search(said, done.stderr), done.stderr
     assert done.stdout == ""
     assert not list(tmp_path.iterdir())
 
@@ -76,7 +76,8 @@ def test_wrong_usage_is_refused_before_anything_is_done(
 def test_a_folder_that_cannot_be_written_into_an_inventory_is_refused(folder: str) -> None:
     done = vms("status", folder=folder)
     assert done.returncode == 2
-    assert f"FAULTLINE_VMS={folder}: an absolute path" in done.stderr
+    for fact in ("FAULTLINE_VMS", "absolute path", f"'{folder}'"):
+        assert fact in done.stderr
 
 
 @pytest.mark.cluster
@@ -88,7 +89,7 @@ def test_without_machines_status_ssh_and_down_say_so(tmp_path: Path) -> None:
     status = vms("status", folder=folder)
     # Expect each named with its address, and exit code 1
     assert status.returncode == 1
-    assert re.findall(r"^(v\d)  198\.18\.1\.(\d)  does not run$", status.stdout, re.M) == [
+    assert re.findall(r"^(v\d)  198\.18\.1\.(\d)  not running$", status.stdout, re.M) == [
         ("v1", "1"),
         ("v2", "2"),
         ("v3", "3"),
@@ -97,7 +98,8 @@ def test_without_machines_status_ssh_and_down_say_so(tmp_path: Path) -> None:
     login = vms("ssh", "v2", "true", folder=folder)
     # Expect what to do
     assert login.returncode == 2
-    assert "v2 does not run: scripts/vms up" in login.stderr
+    assert "v2 is not running" in login.stderr
+    assert "scripts/vms up" in login.stderr
     # If one takes them down, expect no complaint and nothing left
     assert vms("down", folder=folder).returncode == 0
     assert not list(tmp_path.iterdir())

@@ -107,7 +107,7 @@ def _plan(options: argparse.Namespace) -> MapReduceJob:
     try:
         globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
     except ValueError as error:
-        raise UsageError(f"--input: {error}") from None
+        raise UsageError(f"--input {error}") from None
     files = expand_all(globs, "whitespace")
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]

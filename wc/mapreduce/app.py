@@ -31,7 +31,7 @@ from wc.mapreduce.encoding import NotEncodable, encode
 from wc.mapreduce.readers import READERS, place
 
 DEFAULT_READER = "lines"
-#: Types whose values can all be encoded, except integers of more than 255 bytes.
+#: Types that can always be encoded (apart from integers larger than 255 bytes).
 PLAIN = frozenset((str, bytes, int, float))
 FUNCTIONS = ("map", "reduce", "combine")
 #: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.

@@ -47,5 +47,5 @@ def test_without_the_extra_the_program_names_the_checkout() -> None:
     command = [sys.executable, "-S", "-E", "-m", "faultline"]
     done = subprocess.run(command, cwd=PACKAGES, capture_output=True, text=True, check=False)
     assert done.returncode == 2
-    assert re.search(r" is missing: run .*pip install ", done.stderr)
+    assert re.search(r"not installed.*\n.*pip install ", done.stderr)
     assert f"--editable '{PACKAGES}[control]'" in done.stderr

@@ -42,7 +42,7 @@ def test_equal_sources_equal_name() -> None:
 
 def test_without_a_compiler_hosts_count_in_python(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
-    with pytest.raises(extension.CannotBuild, match="no C compiler"):
+    with pytest.raises(extension.CannotBuild, match="No C compiler"):
         extension.build()
     assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
 
@@ -119,6 +119,6 @@ def test_a_wheel_that_writes_outside_the_environment_is_refused(tmp_path: Path) 
         archive.writestr("odd-1.data/data/../odd", "")
     with zipfile.ZipFile(carried, "w") as archive:
         archive.write(wheel, f"wheels/{wheel.name}")
-    with pytest.raises(SystemExit, match="would be outside the environment"):
+    with pytest.raises(SystemExit, match="outside the environment"):
         main(str(carried), tmp_path / "env")
     assert not (tmp_path / "env/.complete").exists()

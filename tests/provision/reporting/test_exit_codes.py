@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -27,18 +28,21 @@ ERRORS = [
     (InventoryError(["a", "b"]), "inventory", 2, "a\nb"),
     (ConnectionFailed("h1: down"), "host", 2, "h1: down"),
     (Declined("Nothing was changed."), "declined", 1, "Nothing was changed."),
-    (KeyboardInterrupt(), "interrupted", 130, "interrupted: run it again to finish"),
-    (ValueError("odd"), "unexpected", 2, "ValueError: odd (FAULTLINE_DEBUG=1 shows where)"),
+    (KeyboardInterrupt(), "interrupted", 130, "Interrupted.*again.*"),
+    (ValueError("odd"), "unexpected", 2, ".*ValueError: odd.*FAULTLINE_DEBUG=1.*"),
 ]
 
 
-@pytest.mark.parametrize(("error", "kind", "code", "message"), ERRORS)
+@pytest.mark.parametrize(("error", "kind", "code", "pattern"), ERRORS)
 def test_errors(
-    error: BaseException, kind: str, code: int, message: str, capsys: pytest.CaptureFixture[str]
+    error: BaseException, kind: str, code: int, pattern: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     # If a command fails; expect its message on standard error, and its code
     assert exit_code(fails_with(error)) == code
-    assert capsys.readouterr() == ("", f"{message}\n")
+    out, err = capsys.readouterr()
+    assert out == ""
+    assert re.fullmatch(f"{pattern}\n", err), err
+    message = err.removesuffix("\n")
     # With --json; expect one object on standard output besides
     assert exit_code(fails_with(error), as_json=True) == code
     out, err = capsys.readouterr()

@@ -99,7 +99,7 @@ def test_a_damaged_run_is_noticed(tmp_path: Path) -> None:
             try:
                 found += [pair for block in runs.read(path, number) for pair in block]
             except runs.DamagedRun as error:
-                assert "run is lost or damaged" in str(error)  # noqa: PT017 - one of both may be whole
+                assert "run is missing or corrupt" in str(error)  # noqa: PT017 - one of both may be whole
         assert set(found) < {(b"key", b"value"), (b"more", b"")}
 
 
@@ -235,11 +235,12 @@ def test_a_bad_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
     given = ["--app", f"{tmp_path}/app.py", "--input", f"{tmp_path}/numbers"]
     assert main([*given, "--output", f"{tmp_path}/out"]) == 1
     error = capsys.readouterr().err
-    assert f"{tmp_path}/app.py, line 2, map of the record at {tmp_path}/numbers, byte 3" in error
+    assert f"{tmp_path}/app.py, line 2: map()" in error
+    assert f"{tmp_path}/numbers, byte 3" in error
     assert "ValueError: invalid literal for int" in error
     assert {path.name for path in tmp_path.iterdir()} == {"app.py", "numbers"}
     assert main([*given, "--output", f"{tmp_path}/out", "--skip-bad-records", "1"]) == 0
-    assert "left out: " in capsys.readouterr().err
+    assert "Skipped" in capsys.readouterr().err
     assert lines(tmp_path / "out") == [b"9\n", b"10\n"]
 
 
@@ -248,21 +249,21 @@ def test_a_bad_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
     [
         ("def map(:", [], "app.py, line 1: SyntaxError"),
         ("import nothing_like_it", [], "app.py, line 1: ModuleNotFoundError"),
-        ("def map(k, v): pass", [], "it has no function reduce"),
-        ("map = reduce = len", ["--arg", "x=1"], "it has no argument x; there are: none"),
-        ("map = reduce = len; reader = 'pages'", [], "reader 'pages': allowed are lines"),
-        ("def map(k, v): yield k, 1\ndef reduce(k, v): yield None", [], "reduce of key"),
-        ("def map(k, v): yield k, None\nreduce = len", [], "None is of type NoneType; allowed are"),
-        ("def map(k, v): yield k, 1 << 3000\nreduce = len", [], "app.py, map of key ('/"),
+        ("def map(k, v): pass", [], "define a reduce()"),
+        ("map = reduce = len", ["--arg", "x=1"], "no argument named x"),
+        ("map = reduce = len; reader = 'pages'", [], "file, chunk, got 'pages'"),
+        ("def map(k, v): yield k, 1\ndef reduce(k, v): yield None", [], "reduce() failed on key"),
+        ("def map(k, v): yield k, None\nreduce = len", [], "None is of type NoneType"),
+        ("def map(k, v): yield k, 1 << 3000\nreduce = len", [], "app.py: map() failed on key ('/"),
         (
             "def map(k, v): yield v, .5\nreduce = len; combine = sum",
             [],
-            "`combine = sum` adds up int, not float",
+            "int values, got float",
         ),
         (
             "import sys\ndef map(k, v): sys.exit()\nreduce = map",
             [],
-            "line 2, map of the record at",
+            "line 2: map() failed on the record at",
         ),
         (
             "map = len\ndef reduce(k, v): f()\ndef f(): import nox",
@@ -367,15 +368,16 @@ def test_an_input_that_changes(tmp_path: Path, capsys: pytest.CaptureFixture[str
 
 def test_no_such_file(tmp_path: Path) -> None:
     answer = run("sort", tmp_path / "*.no", tmp_path / "out", code=2)
-    assert "no file matches" in answer["error"]["message"]
+    assert "No files match" in answer["error"]["message"]
 
 
 def test_an_output_is_never_written_over(tmp_path: Path) -> None:
     (tmp_path / "out").mkdir()
     answer = run("sort", __file__, tmp_path / "out", code=2)
-    assert "exists; choose another" in answer["error"]["message"]
+    assert "already exists" in answer["error"]["message"]
     answer = run("sort", __file__, Path("/proc/no/out"), "--folder", str(tmp_path), code=2)
-    assert "--output /proc/no/out: /proc/no: No such file" in answer["error"]["message"]
+    assert "--output /proc/no/out" in answer["error"]["message"]
+    assert "/proc/no: No such file" in answer["error"]["message"]
 
 
 def test_the_courses_files(tmp_path: Path) -> None:
