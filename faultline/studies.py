@@ -1,4 +1,4 @@
-"""Commands that are made of other commands: experiments, chaos, grading and the dashboard."""
+"""Commands built on top of other commands: experiments, chaos, grading and the dashboard."""
 
 import secrets
 from pathlib import Path
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from faultline.experiments.commands import Plan, Questions, Report
     from faultline.grader.grades.printed import Grades
 
-Quick = Annotated[bool, "little text and short runs"]
-Runs = Annotated[Number, "number of runs of each arm (default: 3; with --quick: 1)"]
-Order = Annotated[Number, "random seed for the order of the runs (default: 1)"]
-Folder = Annotated[File, "output folder (default: report)"]
+Quick = Annotated[bool, "Use smaller inputs and shorter runs."]
+Runs = Annotated[Number, "Number of runs per configuration (default: 3, or 1 with --quick)."]
+Order = Annotated[Number, "Random seed for the order of the runs (default: 1)."]
+Folder = Annotated[File, "Output directory (default: report)."]
 
 
 def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
@@ -36,7 +36,7 @@ class StudyCommands(Commands):
     @no_cluster
     @command
     def experiments(self) -> "Result[Questions]":
-        """List the questions of the labs that experiments answer.
+        """List the experiments and the lab questions they answer.
 
         Example: fab experiments
         """
@@ -49,16 +49,19 @@ class StudyCommands(Commands):
     @command
     def experiment(
         self,
-        name: Annotated[Text, "experiment name from fab experiments, or your own FILE.py"] = None,
+        name: Annotated[
+            Text, "An experiment listed by `fab experiments`, or your own FILE.py."
+        ] = None,
         *,
         quick: Quick = False,
         runs: Runs = None,
         seed: Order = 1,
         folder: Folder = "report",
     ) -> "Result[dict[str, Any]]":
-        """Answer a question of the labs by running it.
+        """Run an experiment that answers a lab question.
 
-        It runs on a cluster of its own. After an interruption the same command continues.
+        The experiment runs on a temporary cluster. If it is interrupted, run the same command again
+        to resume.
 
         Example: fab experiment skew --quick
         """
@@ -72,9 +75,9 @@ class StudyCommands(Commands):
     def report(
         self, *, quick: Quick = False, runs: Runs = None, seed: Order = 1, folder: Folder = "report"
     ) -> "Result[Report]":
-        """Answer all questions of the labs on one page with pictures.
+        """Run all experiments and write a report with charts.
 
-        It reuses what the folder already has.
+        Results that are already in the output directory are reused.
 
         Example: fab report --quick
         """
@@ -88,32 +91,33 @@ class StudyCommands(Commands):
         self,
         *,
         duration: Annotated[
-            Duration, "duration of fault injection: 90 or 90s, 20m, 1h (default: 60 s)"
+            Duration, "How long to inject faults, such as 90s, 20m or 1h (default: 60s)."
         ] = 60,
-        seed: Annotated[Number, "random seed: the same seed repeats the same choices"] = None,
+        seed: Annotated[Number, "Random seed, for reproducible runs."] = None,
         workload: Annotated[
             Text,
-            "workload: job (default), stream, map-reduce, mixed, slow-job; or none, while your own"
-            " clients run (always with counting = false)",
+            "One of job (default), stream, map-reduce, mixed, slow-job or none. Use none if your"
+            " own clients provide the load. With counting = false, the workload is always none.",
         ] = None,
         faults: Annotated[
-            Names, "fault types: kill-worker,partition,... or kill,pause,... (default: all)"
+            Names,
+            "Fault types to inject, such as kill-worker,partition or kill,pause (default: all).",
         ] = None,
-        interval: Annotated[Duration, "mean seconds between two faults (default: 5)"] = 5,
-        intensity: Annotated[Number, "number of faults that begin at once (default: 1)"] = 1,
-        runs: Annotated[Number, "number of runs; the seed increases by 1 (default: 1)"] = 1,
-        schedule: Annotated[File, "scenario file, or built-in scenario: lab1, ..."] = None,
+        interval: Annotated[Duration, "Average time between faults (default: 5s)."] = 5,
+        intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = 1,
+        runs: Annotated[Number, "Number of runs, with consecutive seeds (default: 1)."] = 1,
+        schedule: Annotated[File, "A scenario file, or a built-in scenario such as lab1."] = None,
         replay: Annotated[
-            Text, Value, path_of("RUN"), "earlier chaos run to replay (name from fab runs)"
+            Text, Value, path_of("RUN"), "Replay an earlier chaos run, as listed by `fab runs`."
         ] = None,
         input: Annotated[
-            File, Value("GLOB"), "files to count: a quoted glob (default: generated)"
+            File, Value("GLOB"), "Files to count, as a quoted glob (default: generated text)."
         ] = None,
-        no_shrink: Annotated[bool, "do not look for the smallest scenario that fails"] = False,
+        no_shrink: Annotated[bool, "Do not search for the smallest failing scenario."] = False,
     ) -> "Result[Judgements]":
-        """Inject random faults under load, and check every count.
+        """Inject random faults under load and verify every count.
 
-        It also breaks your own programs, and checks that they are ready in the end.
+        Faults are also injected into your programs, which must be ready again at the end.
 
         Example: fab chaos --duration 5m --seed 7 --faults kill-redis,partition
         """
@@ -139,9 +143,9 @@ class StudyCommands(Commands):
     def check(
         self,
         *,
-        run: Annotated[Text, "run of chaos or record-history (default: the latest)"] = None,
+        run: Annotated[Text, "A chaos run or recorded history (default: the latest)."] = None,
     ) -> "Result[Checked]":
-        """Judge the history of a run again.
+        """Recheck the history of a recorded run.
 
         Example: fab check --run chaos-1f3a-20261221-101500
         """
@@ -155,31 +159,43 @@ class StudyCommands(Commands):
     def grade(
         self,
         folder: Annotated[
-            File, "submission (folder with worker.py), or a folder or archive of submissions"
+            File,
+            "One submission (a directory containing worker.py), or a directory or archive of"
+            " submissions.",
         ] = None,
         *,
         data: Annotated[
-            File, Value("GLOB"), "files to count: a quoted glob (default: generated tweets)"
+            File, Value("GLOB"), "Files to count, as a quoted glob (default: generated tweets)."
         ] = None,
-        runs: Annotated[Number, "number of runs under each fault (default: 10)"] = 10,
-        all_runs: Annotated[bool, "continue with the runs under a fault after a failure"] = False,
-        lab: Annotated[Number, "test what this lab asks for: 1, 2, 3 or 4"] = None,
-        faults: Annotated[Names, "faults to test (default: none,crash,slow,redis)"] = None,
-        points: Annotated[File, "TOML file with points for faults, such as: crash = 5"] = None,
-        timeout: Annotated[Duration, "time limit of a run (default: 300 s)"] = 300,
-        seed: Annotated[Number, "random seed of the first run (default: 1)"] = 1,
-        jobs: Annotated[Number, "number of runs at a time (default: one for each core)"] = None,
-        keep_client: Annotated[bool, "run the submission's own client.py, not ours"] = False,
-        requirements: Annotated[File, "packages for solutions (default: the course's)"] = None,
-        python: Annotated[File, "Python for solutions, with its packages if it has redis"] = None,
-        output: Annotated[File, "folder for grades and feedback (default: grades)"] = "grades",
-        csv: Annotated[bool, "print CSV, one line per run"] = False,
+        runs: Annotated[Number, "Number of runs per fault (default: 10)."] = 10,
+        all_runs: Annotated[bool, "Finish all runs for a fault, even if one fails."] = False,
+        lab: Annotated[Number, "Test the requirements of lab 1, 2, 3 or 4."] = None,
+        faults: Annotated[Names, "Faults to test (default: none,crash,slow,redis)."] = None,
+        points: Annotated[
+            File, "TOML file that assigns points to each fault, such as crash = 5."
+        ] = None,
+        timeout: Annotated[Duration, "Time limit for each run (default: 300s)."] = 300,
+        seed: Annotated[Number, "Random seed for the first run (default: 1)."] = 1,
+        jobs: Annotated[Number, "Number of parallel runs (default: one per core)."] = None,
+        keep_client: Annotated[
+            bool, "Use the submission's client.py instead of the built-in client."
+        ] = False,
+        requirements: Annotated[
+            File, "Requirements file for submissions (default: the course's packages)."
+        ] = None,
+        python: Annotated[
+            File,
+            "Python interpreter for submissions. If it has the redis package, its installed"
+            " packages are used too.",
+        ] = None,
+        output: Annotated[File, "Directory for grades and feedback (default: grades)."] = "grades",
+        csv: Annotated[bool, "Print CSV, with one line per run."] = False,
     ) -> "Result[Grades]":
-        """Grade lab solutions under faults, and explain what is wrong.
+        """Grade lab solutions under faults and explain any failures.
 
-        Each solution runs unchanged in a sandbox, and its counts are compared with a serial count,
-        and under faults with its own without them. After an interruption the same command
-        continues.
+        Each solution runs unmodified in a sandbox. Its counts are first compared with a serial
+        count. Its counts under each fault are then compared with its fault-free counts. If grading
+        is interrupted, run the same command again to resume.
 
         Example: fab grade submissions --lab 2 --points points.toml
         """
@@ -207,13 +223,17 @@ class StudyCommands(Commands):
     def dashboard(
         self,
         *,
-        port: Annotated[Number, "port; 0 picks a free one (default: 8787)"] = 8787,
-        token_file: Annotated[File, "file with the access token (default: random token)"] = None,
-        open: Annotated[bool, "show the page in a browser"] = False,
+        port: Annotated[
+            Number, "Port to listen on, or 0 for any free port (default: 8787)."
+        ] = 8787,
+        token_file: Annotated[
+            File, "Read the access token from this file instead of generating one."
+        ] = None,
+        open: Annotated[bool, "Open the page in a browser."] = False,
     ) -> "Result[Served]":
-        """Serve a web page that watches, breaks and heals the cluster.
+        """Monitor, break and heal the cluster from a browser.
 
-        It also serves metrics for Prometheus.
+        The dashboard also serves Prometheus metrics.
 
         Example: fab dashboard --open
         """

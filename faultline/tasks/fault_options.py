@@ -1,4 +1,4 @@
-"""The options that several fault commands share: targets, durations, and shapes of partitions."""
+"""Options shared by the fault commands: targets, durations and partition shapes."""
 
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
@@ -18,26 +18,30 @@ from faultline.tasks.options import (
 Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
 Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", several=True)]
 For = Annotated[
-    Duration, "fault duration, after which it ends by itself: 90 or 90s, 20m, 1h (default: 60 s)"
+    Duration, "Heal the fault automatically after this long, such as 90s, 20m or 1h (default: 60s)."
 ]
 
 
 class Targets(TypedDict, total=False):
-    """Options that select the hosts of a fault."""
+    """Options that select the hosts to inject a fault into."""
 
-    host: Annotated[Hosts, "hosts: h1,h2 (default: the first; all with --all or --random)"]
-    random: Annotated[bool, "one matching target, chosen at random"]
+    host: Annotated[
+        Hosts,
+        "Target hosts, such as h1,h2 (default: the first host, or every host with --all or"
+        " --random).",
+    ]
+    random: Annotated[bool, "Pick one matching target at random."]
     seed: Seed
     dry_run: DryRun
 
 
 class WholeHosts(Targets, total=False):
-    all: Annotated[bool, "all hosts"]
+    all: Annotated[bool, "Target all hosts."]
 
 
 class Workers(Targets, total=False):
-    worker: Annotated[Number, "worker number (default: 0; all with --all or --random)"]
-    all: Annotated[bool, "every process that matches the other options"]
+    worker: Annotated[Number, "Worker number (default: 0, or every worker with --all or --random)."]
+    all: Annotated[bool, "Target every process that matches the other options."]
 
 
 class LastingWorkers(Workers, total=False):
@@ -47,8 +51,8 @@ class LastingWorkers(Workers, total=False):
 class Process(Workers, total=False):
     process: Annotated[
         Text,
-        "process name as in `fab status`: node, redis, worker-0 (default: your own program, if"
-        " there is just one)",
+        "Process name as shown by `fab status`, such as redis or worker-0. Defaults to your"
+        " program if you have only one.",
     ]
 
 
@@ -56,35 +60,49 @@ class LastingProcess(Process, total=False):
     for_: For
 
 
-Cpu = Annotated[Percent, "CPU limit in percent of one core: 50 is half a core"]
-To = Annotated[Percent, "CPU limit relative to the current, measured CPU time: 50%"]
-Unmeasured = Annotated[bool, "do not measure the effect, which takes some seconds"]
-OnlyHosts = Annotated[Hosts, "only these hosts: h1,h2 (default: all that are affected)"]
+Cpu = Annotated[Percent, "CPU limit as a percentage of one core (50 is half a core)."]
+To = Annotated[Percent, "CPU limit relative to the process's current usage, such as 50%."]
+Unmeasured = Annotated[bool, "Skip measuring the effect, which takes a few seconds."]
+OnlyHosts = Annotated[Hosts, "Only these hosts, such as h1,h2 (default: all affected hosts)."]
 
 
 class AffectedProcess(TypedDict, total=False):
-    process: Annotated[Text, "only this process (default: all that are affected)"]
+    process: Annotated[Text, "Only this process (default: all affected processes)."]
     host: OnlyHosts
-    worker: Annotated[Number, "only this worker number (default: all that are affected)"]
-    all: Annotated[bool, "all that match (the default)"]
+    worker: Annotated[Number, "Only this worker number (default: all affected workers)."]
+    all: Annotated[bool, "Select all matching processes (the default)."]
 
 
 class Shape(TypedDict, total=False):
-    """Options for the links of a partition and for their quality."""
+    """Options that select which links a partition affects, and how."""
 
-    isolate: Annotated[Hosts, "hosts to cut off from every other host: h2,h3 (default: the last)"]
+    isolate: Annotated[
+        Hosts, "Isolate each of these hosts, such as h2,h3 (default: the last host)."
+    ]
     groups: Annotated[
         Nested,
         Value("GROUPS", several=True, joint=","),
-        "groups that stay connected inside: 'h1|h2,h3'",
+        "Split the hosts into groups that cannot reach each other, such as 'h1|h2,h3'.",
     ]
-    one_way: Annotated[Links, "one-way cuts: h1:h2 drops packets from h1 to h2"]
-    links: Annotated[Links, "worker-to-Redis cuts: h1:h2 cuts h1's workers off from h2's Redis"]
-    ring: Annotated[bool, "majority ring: each host reaches a different majority (3+ hosts)"]
-    random: Annotated[bool, "random set of one-way cuts"]
+    one_way: Annotated[
+        Links, "Block one direction only. For example, h1:h2 drops packets from h1 to h2."
+    ]
+    links: Annotated[
+        Links,
+        "Block worker-to-Redis links. For example, h1:h2 disconnects h1's workers from h2's Redis.",
+    ]
+    ring: Annotated[
+        bool,
+        "Form a ring in which each host reaches a different majority. Requires at least 3 hosts.",
+    ]
+    random: Annotated[bool, "Block a random set of one-way links."]
     seed: Seed
-    loss: Annotated[Percent, "packet loss in percent, instead of a full cut"]
-    rate: Annotated[Text, "bandwidth limit, instead of a cut: 1mbit"]
-    delay: Annotated[Duration, "packet delay in each direction, instead of a cut: 50ms"]
-    jitter: Annotated[Duration, "random variation of --delay: 10ms"]
-    port: Annotated[Ports, "only packets from or to these TCP and UDP ports: 7000 or 7000,7001"]
+    loss: Annotated[Percent, "Drop only this percentage of packets."]
+    rate: Annotated[Text, "Limit the bandwidth (such as 1mbit) instead of blocking traffic."]
+    delay: Annotated[
+        Duration, "Delay packets in each direction (such as 50ms) instead of dropping them."
+    ]
+    jitter: Annotated[Duration, "Vary --delay randomly by this much, such as 10ms."]
+    port: Annotated[
+        Ports, "Only affect traffic to or from these TCP and UDP ports, such as 7000,7001."
+    ]

@@ -1,4 +1,4 @@
-"""Commands that break something, and those that end it."""
+"""Commands that inject and heal faults."""
 
 from typing import TYPE_CHECKING, Annotated, Unpack
 
@@ -48,20 +48,23 @@ class FaultCommands(Commands):
         self,
         *,
         for_: Annotated[
-            Duration, "keep it down this long: 5 or 5s, 20m (default: it starts again at once)"
+            Duration,
+            "Keep the process down for this long, such as 5s or 20m (default: restart"
+            " immediately).",
         ] = None,
         primary: Annotated[
-            bool, "Redis only: kill the current primary (with replication = wait or raft)"
+            bool, "Kill the current Redis primary. Requires wait or raft replication."
         ] = False,
         every: Annotated[
-            Duration, "Redis only: repeat at this interval until --for ends: 2 or 2s, 500ms, 1m"
+            Duration,
+            "Kill Redis repeatedly at this interval (such as 2s or 500ms) until --for expires.",
         ] = None,
-        off: Annotated[bool, "Redis only: stop the kills that --every started"] = False,
+        off: Annotated[bool, "Stop the repeated Redis kills started by --every."] = False,
         **options: Unpack[Process],
     ) -> "Result[Killed | KeptDown | Begun | Ended]":
-        """Kill any process by SIGKILL; supervisord starts it again.
+        """Kill a process with SIGKILL and let supervisord restart it.
 
-        With --for it stays down until the deadline, or until start.
+        With --for, the process stays down until the time is up or you run `fab start`.
 
         Example: fab kill --process node --host h2 --for 5
         """
@@ -74,9 +77,9 @@ class FaultCommands(Commands):
     @own_process
     @command
     def pause(self, **options: Unpack[LastingProcess]) -> "Result[Begun]":
-        """Pause any process by SIGSTOP until a deadline.
+        """Pause a process temporarily with SIGSTOP.
 
-        It resumes at the deadline or by resume.
+        The process resumes when --for expires or you run `fab resume`.
 
         Example: fab pause --process node --host h2 --for 20
         """
@@ -107,9 +110,10 @@ class FaultCommands(Commands):
         unmeasured: Unmeasured = False,
         **options: Unpack[LastingProcess],
     ) -> "Result[Begun]":
-        """Limit the CPU time of any process, and measure the effect.
+        """Limit a process's CPU usage and measure the effect.
 
-        The limit outlives restarts. It ends at its deadline or by restore.
+        The limit persists if the process restarts. It is removed when --for expires or you run `fab
+        restore`.
 
         Example: fab slow --process node --cpu 10 --host h2
         """
@@ -133,9 +137,9 @@ class FaultCommands(Commands):
     @own_process
     @command
     def stop(self, **options: Unpack[LastingProcess]) -> "Result[Begun]":
-        """Stop any process until a deadline.
+        """Stop a process temporarily.
 
-        It starts again at the deadline or by start.
+        The process restarts when --for expires or you run `fab start`.
 
         Example: fab stop --process node --host h2 --for 20
         """
@@ -146,7 +150,7 @@ class FaultCommands(Commands):
     @own_process
     @command
     def start(self, **options: Unpack[AffectedProcess]) -> "Result[Ended]":
-        """Start the processes that stop or kill --for keeps down.
+        """Start processes that are down after `stop` or `kill --for`.
 
         Example: fab start --host h2
         """
@@ -174,17 +178,18 @@ class FaultCommands(Commands):
         *,
         at: Annotated[
             Text,
-            "crash point: after-claim, while-counting, before-commit, between-increments,"
-            " after-increments, between-commits, after-first-ack, before-ack-handled, before-exit",
+            "Where to crash: after-claim, while-counting, before-commit, between-increments,"
+            " after-increments, between-commits, after-first-ack, before-ack-handled or"
+            " before-exit.",
         ] = None,
-        once: Annotated[bool, "crash only once (default)"] = False,
+        once: Annotated[bool, "Crash only once (the default)."] = False,
         probability: Annotated[
-            Number, "crash probability each time the point is reached: 0 to 1"
+            Number, "Probability (0 to 1) of crashing each time the worker reaches the crash point."
         ] = None,
-        off: Annotated[bool, "disarm the crash point"] = False,
+        off: Annotated[bool, "Disarm the crash point."] = False,
         **options: Unpack[LastingWorkers],
     ) -> "Result[Begun | Ended]":
-        """Crash a worker at a crash point in its code.
+        """Crash a worker at a specific point in its code.
 
         Example: fab crash-worker --at between-commits --host h1 --worker 0
         """
@@ -196,11 +201,14 @@ class FaultCommands(Commands):
     @own_process
     @command
     def wipe_redis(
-        self, *, yes: Annotated[bool, "do not ask"] = False, **options: Unpack[Targets]
+        self,
+        *,
+        yes: Annotated[bool, "Do not ask for confirmation."] = False,
+        **options: Unpack[Targets],
     ) -> "Result[Wiped]":
-        """Kill a host's Redis by SIGKILL, and delete its files.
+        """Kill a host's Redis with SIGKILL and delete its data.
 
-        supervisord starts it again, empty.
+        supervisord then restarts Redis with an empty database.
 
         Example: fab wipe-redis --host h2
         """
@@ -214,14 +222,15 @@ class FaultCommands(Commands):
     def partition(
         self,
         *,
-        unmeasured: Annotated[bool, "do not measure the effect"] = False,
+        unmeasured: Annotated[bool, "Skip measuring the effect."] = False,
         for_: For = None,
         dry_run: DryRun = False,
         **shape: Unpack[Shape],
     ) -> "Result[Partitioned]":
-        """Cut or slow links between hosts, and measure the effect.
+        """Block or slow down network links and measure the effect.
 
-        Partitions add up. Each ends at its deadline or by heal.
+        Several partitions can be active at once. Each one lasts until --for expires or you run `fab
+        heal`.
 
         Example: fab partition --groups 'h1|h2,h3' --for 120
         """
@@ -238,13 +247,15 @@ class FaultCommands(Commands):
         self,
         *,
         for_: Annotated[
-            Duration, "keep it off this long: 5 or 5s, 20m (default: it starts again at once)"
+            Duration,
+            "Keep the host off for this long, such as 5s or 20m (default: restart immediately).",
         ] = None,
         **options: Unpack[WholeHosts],
     ) -> "Result[PowerCut]":
-        """Kill all processes of a host, and drop their unsynced writes.
+        """Kill all processes on a host and discard unsynced writes.
 
-        Several hosts lose power at one moment. It needs root, and [cluster] disk in the inventory.
+        If you select several hosts, they lose power simultaneously. This command requires root and
+        the [cluster] disk setting in the inventory.
 
         Example: fab power-cut --host h2 --for 5
         """
@@ -255,7 +266,7 @@ class FaultCommands(Commands):
     @own_process
     @command
     def power_on(self, *, host: OnlyHosts = None) -> "Result[Ended]":
-        """Start the hosts that power-cut --for keeps off.
+        """Turn hosts back on after `power-cut --for`.
 
         Example: fab power-on --host h2
         """
@@ -270,13 +281,13 @@ class FaultCommands(Commands):
     def fill_disk(
         self,
         *,
-        off: Annotated[bool, "free the disk again"] = False,
+        off: Annotated[bool, "Free the disk space again."] = False,
         for_: For = None,
         **options: Unpack[WholeHosts],
     ) -> "Result[Begun | Ended]":
-        """Fill a host's disk until a deadline.
+        """Fill up a host's disk temporarily.
 
-        It needs root, and [cluster] disk in the inventory.
+        This command requires root and the [cluster] disk setting in the inventory.
 
         Example: fab fill-disk --host h2 --for 30
         """
@@ -288,11 +299,11 @@ class FaultCommands(Commands):
     def faults(
         self,
         *,
-        last: Annotated[Duration, "how long ago they may have ended: 90, 20m (default: 1h)"] = None,
+        last: Annotated[Duration, "How far back to look, such as 90s or 20m (default: 1h)."] = None,
     ) -> "Result[Faults]":
-        """List the latest faults, and exits of your programs that no fault caused.
+        """List recent faults and unexpected program exits.
 
-        Exit code 1: a host does not answer.
+        Exits with code 1 if a host is unreachable.
 
         Example: fab faults --last 10m
         """
@@ -307,14 +318,17 @@ class FaultCommands(Commands):
     def heal(
         self,
         *,
-        only: Annotated[Names, "fault IDs from fab status: partition-1a2b3c,..."] = None,
-        all: Annotated[bool, "end all faults, not only partitions"] = False,
+        only: Annotated[
+            Names,
+            "Heal only these faults. Use the IDs from `fab status`, such as partition-1a2b3c.",
+        ] = None,
+        all: Annotated[bool, "Heal all faults, not just partitions."] = False,
     ) -> "Result[Healed]":
-        """End partitions, and prove that all hosts connect again.
+        """Heal partitions and check that all hosts are reachable.
 
-        It also says how many splits of the latest job each replica misses.
+        Also reports how many of the latest job's splits each replica is missing.
 
-        Exit code 1: some hosts still do not reach each other.
+        Exits with code 1 if some hosts still cannot reach each other.
 
         Example: fab heal --all
         """

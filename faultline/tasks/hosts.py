@@ -1,4 +1,4 @@
-"""Commands about hosts."""
+"""Commands for managing and inspecting hosts."""
 
 from typing import TYPE_CHECKING, Annotated
 
@@ -31,10 +31,10 @@ class HostCommands(Commands):
         self,
         *,
         limit: Limit = None,
-        check: Annotated[bool, "print what would change, change nothing"] = False,
-        diff: Annotated[bool, "show how files differ"] = False,
+        check: Annotated[bool, "Show what would change without changing anything."] = False,
+        diff: Annotated[bool, "Show a diff for each changed file."] = False,
     ) -> "Result[Recap]":
-        """Create or update the hosts; a second run changes nothing.
+        """Create or update the hosts. Safe to run repeatedly.
 
         Example: fab provision --check --diff --limit h1,h2
         """
@@ -50,12 +50,12 @@ class HostCommands(Commands):
         self,
         *,
         limit: Limit = None,
-        yes: Annotated[bool, "do not ask"] = False,
-        orphans: Annotated[bool, "remove only orphans: hosts no longer in the inventory"] = False,
+        yes: Annotated[bool, "Do not ask for confirmation."] = False,
+        orphans: Annotated[bool, "Remove only hosts that are no longer in the inventory."] = False,
     ) -> "Result[Recap]":
-        """Remove what provision made, and nothing else.
+        """Remove the hosts and files created by `provision`.
 
-        Debian packages stay.
+        Installed Debian packages are not removed.
 
         Example: fab destroy --yes
         """
@@ -70,7 +70,7 @@ class HostCommands(Commands):
     @own_process
     @command
     def doctor(self) -> "Result[Findings]":
-        """Check this machine, and list what earlier runs left on it.
+        """Check this machine's setup and look for leftover resources.
 
         Example: fab doctor --json
         """
@@ -78,7 +78,7 @@ class HostCommands(Commands):
 
         try:
             inventory = self._open()
-        except NoNamespaces:  # one finding among others
+        except NoNamespaces:  # doctor reports this along with its other findings
             inventory = self._open(reaches_hosts=False)
         return commands.doctor(inventory)
 
@@ -87,15 +87,15 @@ class HostCommands(Commands):
         self,
         *,
         job: Job = None,
-        watch: Annotated[bool, "refresh the status until Ctrl-C"] = False,
+        watch: Annotated[bool, "Keep refreshing until you press Ctrl-C."] = False,
         every: Annotated[
-            Duration, "refresh interval of --watch: 2 or 2s, 500ms, 1m (default: 2 s)"
+            Duration, "Refresh interval for --watch, such as 500ms or 1m (default: 2s)."
         ] = None,
-        all: Annotated[bool, "show everything; on a terminal the default is one screen"] = False,
+        all: Annotated[bool, "Show everything, even if it does not fit on one screen."] = False,
     ) -> "Result[Status]":
         """Show the latest job, replicas, workers, faults and processes.
 
-        Exit code 1: a host or a replica does not answer.
+        Exits with code 1 if a host or replica is unreachable.
 
         Example: fab status --watch
         """
@@ -110,11 +110,13 @@ class HostCommands(Commands):
     def wait_ready(
         self,
         *,
-        timeout: Annotated[Duration, "longest wait: 90 or 90s, 20m (default: 60 s)"] = None,
+        timeout: Annotated[
+            Duration, "Maximum time to wait, such as 90s or 20m (default: 60s)."
+        ] = None,
     ) -> "Result[Readiness]":
-        """Wait until all processes run, and your own programs are ready.
+        """Wait until all processes are up and your programs are ready.
 
-        Exit code 1: some are not.
+        Exits with code 1 if the timeout expires first.
 
         Example: fab wait-ready --timeout 20
         """
@@ -128,13 +130,15 @@ class HostCommands(Commands):
     def restart(
         self,
         *,
-        process: Annotated[Text, "only this program (default: all of your own)"] = None,
-        host: Annotated[Hosts, "only on these hosts (default: all)"] = None,
-        empty: Annotated[bool, "delete the programs' logs, and what is in their folders"] = False,
+        process: Annotated[Text, "Restart only this program (default: all your programs)."] = None,
+        host: Annotated[Hosts, "Restart only on these hosts (default: all)."] = None,
+        empty: Annotated[
+            bool, "Delete the programs' logs and empty their directories first."
+        ] = False,
     ) -> "Result[Readiness]":
-        """Start your own programs anew, and wait until they are ready.
+        """Restart your programs and wait until they are ready.
 
-        Exit code 1: some are not ready after 60 s.
+        Exits with code 1 if a program is not ready within 60 s.
 
         Example: fab restart --empty
         """
@@ -148,13 +152,15 @@ class HostCommands(Commands):
     def logs(
         self,
         *,
-        host: Annotated[Hosts, "host name; with --job also several"] = None,
-        process: Annotated[Text, "process name as in `fab status`, or supervisord"] = None,
+        host: Annotated[Hosts, "Host name. With --job, you can list several hosts."] = None,
+        process: Annotated[Text, "Process name as shown by `fab status`, or supervisord."] = None,
         job: Annotated[
-            Text, "instead of --process: a map-reduce job whose app output to show"
+            Text, "Show the app's output for this map-reduce job instead of a process log."
         ] = None,
-        follow: Annotated[bool, "keep printing new lines until Ctrl-C"] = False,
-        lines: Annotated[Number, "number of last lines to show (default: 100)"] = 100,
+        follow: Annotated[bool, "Keep printing new lines until you press Ctrl-C."] = False,
+        lines: Annotated[
+            Number, "Number of lines to show from the end of the log (default: 100)."
+        ] = 100,
     ) -> "Result[Log]":
         """Show a program's log on a host.
 
@@ -185,11 +191,11 @@ class HostCommands(Commands):
 
     @command
     def connect(
-        self, *, host: Annotated[Text, "host name (default: the first)"] = None
+        self, *, host: Annotated[Text, "Host name (default: the first host)."] = None
     ) -> "Result[Place]":
-        """Show how to read a host's Redis with redis-cli or Python.
+        """Show how to connect to Redis from redis-cli or Python.
 
-        The Redis user `reader` may read, and do nothing else.
+        The connection uses the read-only Redis user `reader`.
 
         Example: fab connect --host h1
         """
@@ -202,11 +208,11 @@ class HostCommands(Commands):
 
     @command
     def checkpoint(
-        self, *, host: Annotated[Hosts, "only the Redis of these hosts (default: all)"] = None
+        self, *, host: Annotated[Hosts, "Save only on these hosts (default: all)."] = None
     ) -> "Result[Checkpoints]":
-        """Save every Redis to disk now.
+        """Save a snapshot of every Redis server to disk.
 
-        Prints duration and size of each checkpoint. Exit code 1: one failed.
+        Prints the duration and size of each checkpoint. Exits with code 1 if any checkpoint fails.
 
         Example: fab checkpoint --host h2
         """
@@ -219,14 +225,14 @@ class HostCommands(Commands):
     @command
     def exec(
         self,
-        command: Annotated[Text, "program with its arguments, or a command line in quotes"] = None,
+        command: Annotated[Text, "A program and its arguments, or a quoted command line."] = None,
         *,
-        host: Annotated[Text, "run it in this host's network"] = None,
+        host: Annotated[Text, "Run the program in this host's network."] = None,
     ) -> "Result[Ran]":
-        """Run a program where this machine's hosts are, as root of them.
+        """Run a program as root inside the local cluster.
 
-        Without root, hosts in namespaces are in ones of your own, which other programs do not
-        see. Exit code: that of the program.
+        Without root, the hosts run in private namespaces that other programs cannot see. This
+        command runs a program inside those namespaces and exits with the program's exit code.
 
         Example: fab exec --host h1 ip address
         """
@@ -240,9 +246,9 @@ class HostCommands(Commands):
 
     @command
     def shell(
-        self, *, host: Annotated[Text, "open it in this host's network"] = None
+        self, *, host: Annotated[Text, "Open the shell in this host's network."] = None
     ) -> "Result[Ran]":
-        """Open a shell where this machine's hosts are, as `fab exec` does.
+        """Open a shell inside the local cluster (see `exec`).
 
         Example: fab shell
         """

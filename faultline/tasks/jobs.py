@@ -1,4 +1,4 @@
-"""Commands that start, change and end jobs."""
+"""Commands that start, update and stop jobs."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -29,94 +29,120 @@ if TYPE_CHECKING:
     from faultline.jobs.run_stream import EndedStream, StreamResult
     from faultline.jobs.start_job import JobResult
 
-Tokenizer = Annotated[Text, "tokenizer: whitespace (default), letters, tweets-csv"]
+Tokenizer = Annotated[
+    Text, "How to split text into words: whitespace (default), letters or tweets-csv."
+]
 EncodingErrors = Annotated[
     Text,
     Value("MODE"),
-    "invalid UTF-8: strict (default) fails the split, replace substitutes U+FFFD",
+    "How to handle invalid UTF-8: 'strict' (default) fails the split, and 'replace'"
+    " substitutes U+FFFD.",
 ]
 Repair = Annotated[
     Text,
     Value("MODE"),
-    "auto (default): replicas repair themselves; manual: only read-repair and merge-counters do",
+    "With 'auto' (default), replicas are repaired in the background. With 'manual', you"
+    " must run `fab read-repair` or `fab merge-counters`.",
 ]
-Top = Annotated[Number, "number of words to show at the end; 0 for none, or all (default: 10)"]
+Top = Annotated[
+    Number, "Number of words to show at the end, or 'all'. Use 0 to show none (default: 10)."
+]
 
 
 class JobOptions(TypedDict, total=False):
-    name: Annotated[Text, "job name (default: generated); an existing name attaches to that job"]
+    name: Annotated[Text, "Job name (default: generated). If the job already exists, attach to it."]
     tokenizer: Tokenizer
     encoding_errors: EncodingErrors
     split_size: Annotated[
-        Number, Value("SIZE"), "split size: auto (default), or bytes: 65536, 8MB (10^6), 8MiB"
+        Number,
+        Value("SIZE"),
+        "Split size in bytes, such as 65536, 8MB (decimal) or 8MiB (default: auto).",
     ]
-    local: Annotated[bool, "hosts hold different files: each counts its own that match"]
-    no_speculation: Annotated[bool, "do not run speculative copies of slow splits (to compare)"]
+    local: Annotated[
+        bool, "Count each host's local files. Use this when the hosts have different files."
+    ]
+    no_speculation: Annotated[bool, "Disable speculative copies of slow splits, for comparison."]
     write_quorum: Annotated[
         Number,
-        "number of replicas that must acknowledge a commit (default: from the inventory)",
+        "Number of replicas that must acknowledge a commit (default: from the inventory).",
     ]
-    workers: Annotated[Number, "number of workers, taken from hosts in turn (default: all)"]
+    workers: Annotated[Number, "Number of workers, spread evenly across the hosts (default: all)."]
     publish: Annotated[
         Number,
-        "size of the published sorted set: N most frequent words, all, or auto (default): 100000",
+        "How many of the most frequent words to publish in the sorted set, or 'all'. The"
+        " default, 'auto', publishes 100,000.",
     ]
     commit: Annotated[
         Text,
         Value("METHOD"),
-        "commit method: delta (default); fcall, pipeline, per-word to compare, only with"
-        " replication = single",
+        "Commit method (default: delta). With single replication, you can also use fcall,"
+        " pipeline or per-word for comparison.",
     ]
-    update: Annotated[bool, "update job --name: count new and changed files, retract deleted ones"]
+    update: Annotated[
+        bool,
+        "Update the job given by --name. New and changed files are counted, and deleted files"
+        " are retracted.",
+    ]
     repair: Repair
 
 
 class StreamOptions(TypedDict, total=False):
     watch: Annotated[
-        File, "folder to watch instead of --input; each new file is sent once complete"
+        File,
+        "Watch this directory instead of using --input, and send each new file once it is"
+        " complete.",
     ]
-    rate: Annotated[Number, "files per second, or max: measure the highest sustainable rate"]
+    rate: Annotated[Number, "Files per second. Use 'max' to measure the highest sustainable rate."]
     ramp: Annotated[
         Text,
-        "linear ramp instead of --rate: 20:200:60 rises from 20 to 200 files/s in 60 s",
+        "Use a linear ramp instead of a fixed --rate. For example, 20:200:60 goes from 20 to"
+        " 200 files per second over 60 s.",
     ]
     duration: Annotated[
         Duration,
-        "stream duration: 90s, 10m (default: until every file is sent; with --loop 10m)",
+        "How long to stream, such as 90s (default: until all files are sent, or 10m with --loop).",
     ]
-    loop: Annotated[bool, "after the last file begin again with the first"]
-    poisson: Annotated[bool, "Poisson arrivals with --rate as mean"]
+    loop: Annotated[bool, "Start over after the last file."]
+    poisson: Annotated[bool, "Use Poisson arrivals, with --rate as the mean."]
     seed: Seed
     batch: Annotated[
         Number,
-        "files sent together, at the same mean rate (default: 1); with tweets-csv: tweets per"
-        " input",
+        "Number of files to send at a time, keeping the same average rate (default: 1). With"
+        " tweets-csv, this is the number of tweets per input.",
     ]
     policy: Annotated[
         Text,
-        "policy at the --in-flight limit: block (default) delays files, shed drops them, scale"
-        " delays them and adds workers",
+        "What to do at the --in-flight limit: 'block' (default) delays new files, 'shed'"
+        " drops them, and 'scale' delays them and adds workers.",
     ]
-    in_flight: Annotated[Number, "maximum number of files sent but not yet counted (default: 5000)"]
+    in_flight: Annotated[
+        Number, "Maximum number of files sent but not yet counted (default: 5000)."
+    ]
     window: Annotated[
-        Duration, "window length (10s, 1m): also keep each window's most frequent words"
+        Duration,
+        "Also track the most frequent words in time windows of this length, such as 10s or 1m.",
     ]
 
 
 class TaskOptions(TypedDict, total=False):
-    reader: Annotated[Text, "record type: lines, numbered-lines, file, chunk (default: the app's)"]
+    reader: Annotated[
+        Text, "Record type: lines, numbered-lines, file or chunk (default: set by the app)."
+    ]
     maps: Annotated[
         Number,
-        "approximate number of map tasks (default: one per 16 MiB; with cluster: by its workers)",
+        "Approximate number of map tasks. The default is one per 16 MiB, or depends on the"
+        " number of workers with --engine cluster.",
     ]
-    reduces: Annotated[Number, "number of reduce tasks, one output file each (default: 1)"]
-    name: Annotated[Text, "with cluster: job name (default: generated)"]
+    reduces: Annotated[Number, "Number of reduce tasks. Each writes one output file (default: 1)."]
+    name: Annotated[Text, "Job name (default: generated). Requires --engine cluster."]
     no_speculation: Annotated[
-        bool, "with cluster: no speculative copies of slow tasks (to compare)"
+        bool, "Disable speculative copies of slow tasks. Requires --engine cluster."
     ]
-    task_timeout: Annotated[Duration, "with cluster: time limit of a task: 90s, 10m (default: 10m)"]
-    folder: Annotated[File, "folder for intermediate files (default: beside the output)"]
-    skip_bad_records: Annotated[Number, "number of failing records each map task may skip"]
+    task_timeout: Annotated[
+        Duration, "Time limit for each task (default: 10m). Requires --engine cluster."
+    ]
+    folder: Annotated[File, "Directory for intermediate files (default: next to the output)."]
+    skip_bad_records: Annotated[Number, "Number of bad records that each map task may skip."]
 
 
 class JobCommands(Commands):
@@ -128,20 +154,24 @@ class JobCommands(Commands):
         *,
         input: Annotated[
             Globs,
-            "files to count: a quoted glob, repeatable; ** matches subfolders, {a,b} a or b",
+            "Files to count, as a quoted glob. ** matches subdirectories, and {a,b} matches a or"
+            " b. Can be repeated.",
         ] = (),
         top: Top = None,
-        replace: Annotated[bool, "delete the ended job --name and count all files anew"] = False,
-        no_wait: Annotated[bool, "return when the job has started"] = False,
+        replace: Annotated[
+            bool, "Delete the finished job given by --name and count from scratch."
+        ] = False,
+        no_wait: Annotated[bool, "Return as soon as the job has started."] = False,
         **options: Unpack[JobOptions],
     ) -> "Result[JobResult]":
-        """Count the words of files, and show the most frequent ones.
+        """Count the words in files and show the most frequent ones.
 
-        Without --input and --name it counts [job] input of the inventory. Without
-        that it starts a sample job of 150 s, or follows the one that runs.
+        Without --input or --name, the files come from the [job] input setting in the inventory. If
+        that is not set either, the command starts a 150-second sample job, or attaches to it if it
+        is already running.
 
-        Ctrl-C stops watching; the job continues. Exit code 1: some splits were given up, or the
-        job existed before and its files have changed.
+        Press Ctrl-C to detach and leave the job running. Exits with code 1 if any splits failed, or
+        if the job already existed and its files have changed.
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
@@ -177,18 +207,19 @@ class JobCommands(Commands):
     def stream(
         self,
         *,
-        input: Annotated[Globs, "files to send: a quoted glob; repeatable"] = (),
-        name: Annotated[Text, "stream name (default: generated)"] = None,
+        input: Annotated[Globs, "Files to send, as a quoted glob. Can be repeated."] = (),
+        name: Annotated[Text, "Stream name (default: generated)."] = None,
         tokenizer: Tokenizer = None,
         encoding_errors: EncodingErrors = None,
         top: Top = None,
-        no_wait: Annotated[bool, "return when the stream has started"] = False,
+        no_wait: Annotated[bool, "Return as soon as the stream has started."] = False,
         repair: Repair = None,
         **options: Unpack[StreamOptions],
     ) -> "Result[StreamResult]":
-        """Send files at a given rate, and measure how long each takes.
+        """Send files at a given rate and measure their latency.
 
-        The schedule never waits, so every delay shows as latency. Ctrl-C ends the stream.
+        Latency is measured from the time each file was scheduled to be sent, so it includes every
+        delay. Press Ctrl-C to stop the stream.
 
         Example: fab stream --input '/data/books/**/*.txt' --rate 50 --loop --duration 60
         """
@@ -216,7 +247,7 @@ class JobCommands(Commands):
 
     @command
     def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
-        """End a stream: send no more files; count those sent.
+        """Stop a stream and finish counting the files already sent.
 
         Example: fab end-stream --job clicks
         """
@@ -230,23 +261,28 @@ class JobCommands(Commands):
         self,
         *,
         app: Annotated[
-            File, "Python file with map and reduce, or an app that comes along: wordcount"
+            File, "A Python file that defines map and reduce, or a built-in app such as wordcount."
         ] = None,
-        input: Annotated[Globs, "input files: a quoted glob; repeatable"] = (),
-        output: Annotated[File, "a new folder, or a URL such as s3://bucket/words"] = None,
+        input: Annotated[Globs, "Input files, as a quoted glob. Can be repeated."] = (),
+        output: Annotated[
+            File, "A new output directory, or a URL such as s3://bucket/words."
+        ] = None,
         arg: Annotated[
             Mapping[str, object] | Several,
             Value(several=True, joint="="),
-            "KEY=VALUE, an argument of the app; repeatable",
+            "Pass KEY=VALUE to the app. Can be repeated.",
         ] = (),
         engine: Annotated[
-            Text, "engine: sequential (default), cluster, processes, dask, spark, ray"
+            Text, "One of sequential (default), cluster, processes, dask, spark or ray."
         ] = None,
         address: Annotated[
             Text,
-            "address of the Dask scheduler, Spark master or Ray cluster (default: start one here)",
+            "Address of the Dask scheduler, Spark master or Ray cluster (default: start one"
+            " locally).",
         ] = None,
-        keep: Annotated[File, "folder for readable copies of the intermediate files"] = None,
+        keep: Annotated[
+            File, "Save readable copies of the intermediate files in this directory."
+        ] = None,
         **options: Unpack[TaskOptions],
     ) -> "Result[Output]":
         """Run your own map and reduce functions over files.
@@ -280,12 +316,14 @@ class JobCommands(Commands):
         self,
         *,
         input: Annotated[
-            Globs, "files to retract: a quoted glob; may name deleted files; repeatable"
+            Globs,
+            "Files to retract, as a quoted glob. The files do not have to exist any more. Can be"
+            " repeated.",
         ] = (),
         job: Job = None,
-        no_wait: Annotated[bool, "return when it has begun"] = False,
+        no_wait: Annotated[bool, "Return as soon as the retraction has started."] = False,
     ) -> "Result[JobResult]":
-        """Remove some files' counts from a job's result.
+        """Subtract the counts of some files from a job's result.
 
         Example: fab retract --input '/data/books/draft-*.txt' --job books
         """
@@ -302,7 +340,7 @@ class JobCommands(Commands):
 
     @command
     def retry_dead(self, *, job: Job = None) -> "Result[Retried]":
-        """Retry a job's dead splits after fixing the cause.
+        """Retry a job's failed splits after you have fixed the cause.
 
         Example: fab retry-dead --job books
         """
@@ -312,9 +350,9 @@ class JobCommands(Commands):
 
     @command
     def jobs(self) -> "Result[Jobs]":
-        """List all jobs: state, files, bytes, words, age and memory.
+        """List all jobs with their state, size, age and memory usage.
 
-        Exit code 1: a host does not answer.
+        Exits with code 1 if a host is unreachable.
 
         Example: fab jobs --json
         """
@@ -326,16 +364,19 @@ class JobCommands(Commands):
     def delete_job(
         self,
         *,
-        job: Annotated[Text, "job name"] = None,
+        job: Annotated[Text, "Job name."] = None,
         older_than: Annotated[
-            Duration, "delete ended jobs started longer ago than this: 7d, 12h"
+            Duration,
+            "Delete finished jobs that started more than this long ago, such as 7d or 12h.",
         ] = None,
-        all_but: Annotated[Number, "delete ended jobs, except the N newest jobs: 10"] = None,
+        all_but: Annotated[
+            Number, "Keep this many of the newest jobs and delete all other finished jobs."
+        ] = None,
         dry_run: DryRun = False,
     ) -> "Result[Deleted]":
-        """Delete ended jobs from every Redis and every host.
+        """Delete finished jobs from all replicas and hosts.
 
-        An unreachable host deletes them when it returns.
+        If a host is unreachable, it deletes the jobs when it comes back.
 
         Example: fab delete-job --older-than 7d
         """
@@ -353,8 +394,10 @@ class JobCommands(Commands):
         return delete_old(inventory, age, kept, dry_run=dry_run)
 
     @command
-    def cancel_job(self, *, job: Annotated[Text, "job name"] = None) -> "Result[Deleted]":
-        """End a running job, and delete its counts.
+    def cancel_job(self, *, job: Annotated[Text, "Job name."] = None) -> "Result[Deleted]":
+        """Stop a running job and delete its counts.
+
+        Everything the job has counted so far is deleted from every replica.
 
         Example: fab cancel-job --job books
         """

@@ -1,4 +1,4 @@
-"""The kinds of values that commands take, in Python and as text on the command line."""
+"""The value types that commands accept, both from Python and on the command line."""
 
 import os
 from collections.abc import Iterable, Mapping, Sequence, Set
@@ -12,10 +12,11 @@ from provision.reporting.exit_codes import UsageError
 
 @dataclass(frozen=True)
 class Value:
-    """The kind of an option's value. Help shows ``name``, by default the option's own.
+    """Describes the type of an option's value.
 
-    An option that takes ``several`` items takes a list in Python. ``joint`` joins the parts of one
-    item, which may be a pair or a list there.
+    ``name`` is the placeholder shown in help, and defaults to the option's name. If ``several`` is
+    true, Python callers can pass a list. If an item is itself a pair or a list, its parts are
+    joined with ``joint``.
     """
 
     name: str = ""
@@ -35,19 +36,19 @@ Hosts = Annotated[Several, Value("HOSTS", several=True)]
 Names = Annotated[Several, Value("NAMES", several=True)]
 Nested = str | Iterable[str | Sequence[str]] | None
 
-Limit = Annotated[Hosts, "only these hosts: h1,h2"]
-Job = Annotated[Text, "job name (default: the latest job)"]
-Seed = Annotated[Number, "random seed: the same seed repeats the same choices"]
-DryRun = Annotated[bool, "print what would be done, do nothing"]
+Limit = Annotated[Hosts, "Only these hosts, such as h1,h2."]
+Job = Annotated[Text, "Job name (default: the latest job)."]
+Seed = Annotated[Number, "Random seed, for reproducible results."]
+DryRun = Annotated[bool, "Show what would happen without doing it."]
 
 
 def flag(parameter: Parameter) -> str:
-    """Return the option of a parameter: --for of for_."""
+    """Return a parameter's command-line flag, such as --for for ``for_``."""
     return f"--{parameter.name.strip('_').replace('_', '-')}"
 
 
 def kind_of(parameter: Parameter) -> Value:
-    """Return the kind of value that an option's annotation declares."""
+    """Return the value type declared in an option's annotation."""
     kinds = [note for note in parameter.annotation.__metadata__ if isinstance(note, Value)]
     return kinds[-1] if kinds else Value()
 
@@ -57,9 +58,10 @@ def path_of(file: File) -> str | None:
 
 
 def plain(parameter: Parameter, value: Any) -> Any:
-    """Return a value as a text, a number, or a list of texts; durations in seconds.
+    """Normalize an option's value to a string, a number or a list of strings.
 
-    Raises UsageError for a value that the option cannot take whole, or that would mean its default.
+    A timedelta is converted to seconds. Raises UsageError if part of the value would be ignored, or
+    if the value would silently select the default.
     """
     kind, name = kind_of(parameter), parameter.name
     if parameter.default is False:
@@ -71,7 +73,7 @@ def plain(parameter: Parameter, value: Any) -> Any:
     if not _is_several(value):
         return _one(name, kind, value)
     items = [_one(name, kind, item) for item in value]
-    if not items and parameter.default != ():  # a repeatable option is a list anyway
+    if not items and parameter.default != ():  # an empty list is normal for a repeatable option
         raise UsageError(f"{name} is an empty list. Specify at least one value.")
     if kind.several:
         return (sorted if isinstance(value, Set) else list)(map(str, items))

@@ -1,4 +1,4 @@
-"""Commands that read results, prove them, and bring replicas together."""
+"""Commands that read results, verify them and reconcile replicas."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -21,18 +21,18 @@ if TYPE_CHECKING:
     from faultline.replicas.read_repair import Repair
     from faultline.runs.record_history import Recorded
 
-Replicas = Annotated[Hosts, "ask these replicas: h3, or h1,h3 (default: the first that answers)"]
-Each = Annotated[bool, "ask each replica, and show their counts side by side"]
+Replicas = Annotated[Hosts, "Replicas to query, such as h1,h3 (default: the first that responds)."]
+Each = Annotated[bool, "Query every replica and show the counts side by side."]
 
 
 def _replicas(inventory: Inventory, option: str, given: Several) -> list[str]:
-    """Return the names of the replicas that an option names; [] without it."""
+    """Return the replica names given in an option, or [] if the option is not set."""
     hosts = [] if given is None else named_hosts(inventory, option, given, inventory.replicas)
     return [host.name for host in hosts]
 
 
 def _to_ask(inventory: Inventory, host: Several, each: bool) -> tuple[list[Host], bool]:
-    """Return the replicas of --host or --each, and whether each of them is asked."""
+    """Return the replicas selected by --host or --each, and whether to query all of them."""
     if host is not None and each:
         raise UsageError("--host and --each cannot be used together.")
     hosts = named_hosts(inventory, "--host", host, inventory.replicas)
@@ -40,7 +40,7 @@ def _to_ask(inventory: Inventory, host: Several, each: bool) -> tuple[list[Host]
 
 
 def _in_utf8(word: str) -> str:
-    try:  # in an ASCII locale Python leaves other bytes undecoded
+    try:  # in an ASCII locale, Python leaves non-ASCII bytes undecoded
         return word.encode(errors="surrogateescape").decode()
     except UnicodeError:
         raise UsageError(f"--words must be valid UTF-8, got {word!r}.") from None
@@ -54,12 +54,12 @@ class ResultCommands(Commands):
         self,
         *,
         job: Job = None,
-        limit: Annotated[Number, "number of words; 0 for all (default: 10)"] = None,
-        repair: Annotated[bool, "run read repair first"] = False,
+        limit: Annotated[Number, "Number of words to show, or 0 for all (default: 10)."] = None,
+        repair: Annotated[bool, "Run read repair first."] = False,
         host: Replicas = None,
         each: Each = False,
     ) -> "Result[Counts]":
-        """Show the most frequent words, also of a running job.
+        """Show the most frequent words, even while a job is running.
 
         Example: fab top --limit 25
         """
@@ -75,21 +75,21 @@ class ResultCommands(Commands):
         self,
         *,
         words: Annotated[
-            Several, Value("WORDS", several=True), "the words, separated by spaces"
+            Several, Value("WORDS", several=True), "Words to look up, separated by spaces."
         ] = None,
         word: Annotated[
             Several,
             Value(several=True),
-            "one literal word, possibly empty or with spaces; repeatable",
+            "A single word, which may be empty or contain spaces. Can be repeated.",
         ] = (),
         job: Job = None,
         host: Replicas = None,
         each: Each = False,
     ) -> "Result[Counts]":
-        """Show the exact counts of given words.
+        """Show the exact counts of specific words.
 
-        Also counts words that are not in the published sorted set. The words of a `letters` job
-        are in lower case.
+        This also works for words that are not in the published sorted set. Jobs that use the
+        `letters` tokenizer store their words in lowercase.
 
         Example: fab count --words 'the of'
         """
@@ -110,12 +110,12 @@ class ResultCommands(Commands):
         self,
         *,
         job: Job = None,
-        limit: Annotated[Number, "number of words of each window, up to 20 (default: 5)"] = None,
+        limit: Annotated[Number, "Number of words per window, up to 20 (default: 5)."] = None,
     ) -> "Result[Windows]":
-        """Show the most frequent words of each window of a stream.
+        """Show the most frequent words in each window of a stream.
 
-        A file belongs to the window in which it was due. It is late if it was counted more than a
-        second after the window's end.
+        A file belongs to the window in which it was scheduled. It is considered late if it was
+        counted more than a second after that window closed.
 
         Example: fab windows --job clicks
         """
@@ -128,14 +128,14 @@ class ResultCommands(Commands):
         self,
         *,
         job: Job = None,
-        limit: Annotated[Number, "number of differences to show (default: 10)"] = None,
+        limit: Annotated[Number, "Number of differences to show (default: 10)."] = None,
         without: Annotated[
-            Hosts, "permanently lost hosts to leave out: h2; other hosts recount their files"
+            Hosts, "Skip these permanently lost hosts. The remaining hosts recount their files."
         ] = None,
     ) -> "Result[Verdict]":
-        """Recount all inputs, and compare every replica.
+        """Recount the input and compare the result with every replica.
 
-        Exit codes: 0 all counts are equal, 1 some differ, 2 not all could be compared.
+        Exits with code 0 if all counts match, 1 if any differ, or 2 if some could not be compared.
 
         Example: fab verify --job books
         """
@@ -152,14 +152,14 @@ class ResultCommands(Commands):
     def read_repair(
         self,
         *,
-        job: Annotated[Text, "job name (default: all jobs)"] = None,
-        from_: Annotated[Hosts, "copy from these replicas only: h1,h2"] = None,
-        to: Annotated[Hosts, "copy to these replicas only: h3"] = None,
-        check: Annotated[bool, "compare, copy nothing"] = False,
+        job: Annotated[Text, "Job name (default: all jobs)."] = None,
+        from_: Annotated[Hosts, "Copy only from these replicas, such as h1,h2."] = None,
+        to: Annotated[Hosts, "Copy only to these replicas, such as h3."] = None,
+        check: Annotated[bool, "Compare the replicas without copying anything."] = False,
     ) -> "Result[Repair]":
-        """Compare the replicas, and copy what some of them lack.
+        """Compare the replicas and copy missing splits between them.
 
-        Exit code 1: the replicas still differ.
+        Exits with code 1 if the replicas still differ.
 
         Example: fab read-repair --from h1 --to h2,h3
         """
@@ -174,17 +174,20 @@ class ResultCommands(Commands):
     def merge_counters(
         self,
         *,
-        from_: Annotated[Hosts, "merge what these replicas have: h1,h2"] = None,
-        to: Annotated[Hosts, "into these replicas: h3"] = None,
-        export: Annotated[Text, Value("HOST"), "write what this replica has to --file: h1"] = None,
-        file: Annotated[File, "file that --export writes, on this machine"] = None,
-        import_: Annotated[File, "file that --export wrote, to merge into --to"] = None,
-        job: Annotated[Text, "job name (default: all jobs)"] = None,
+        from_: Annotated[Hosts, "Replicas to merge from, such as h1,h2."] = None,
+        to: Annotated[Hosts, "Replicas to merge into, such as h3."] = None,
+        export: Annotated[Text, Value("HOST"), "Export this replica's state to --file."] = None,
+        file: Annotated[File, "Local file for --export to write."] = None,
+        import_: Annotated[
+            File, "Merge this exported file into the replicas given by --to."
+        ] = None,
+        job: Annotated[Text, "Job name (default: all jobs)."] = None,
     ) -> "Result[Repair | Transfer]":
-        """Merge replicas' counts into others, directly or by a file.
+        """Merge counts between replicas, directly or through a file.
 
-        A merge only adds what is missing, so it can be repeated. docs/formats.md describes the
-        file. Exit code 1: the replicas still differ, or one lacks what the file has.
+        A merge only adds missing data, so it is safe to repeat. See docs/formats.md for the file
+        format. Exits with code 1 if the replicas still differ, or if a replica is still missing
+        data from the file.
 
         Example: fab merge-counters --export h1 --file state.sqlite
         """
@@ -219,13 +222,15 @@ class ResultCommands(Commands):
     @command
     def record_history(
         self,
-        file: Annotated[File, "file that History.save wrote; its name is that of the run"] = None,
+        file: Annotated[
+            File, "A file written by History.save(). The run is named after this file."
+        ] = None,
         *,
-        logs: Annotated[File, "folder whose files *.log the run keeps too"] = None,
+        logs: Annotated[File, "Also save the *.log files from this directory."] = None,
     ) -> "Result[Recorded]":
-        """Judge a history, and keep it as a run with the faults of its time.
+        """Check a history and save it as a run, along with its faults.
 
-        The exit code does not depend on the verdict; that of check does.
+        The exit code does not depend on the verdict. Use `fab check` if you need one that does.
 
         Example: fab record-history kv.jsonl
         """
@@ -240,8 +245,8 @@ class ResultCommands(Commands):
     def runs(
         self,
         *,
-        delete: Annotated[Text, "remove the run of that name"] = None,
-        yes: Annotated[bool, "do not ask"] = False,
+        delete: Annotated[Text, "Delete the run with this name."] = None,
+        yes: Annotated[bool, "Do not ask for confirmation."] = False,
     ) -> "Result[Runs]":
         """List recorded runs, newest first.
 
@@ -261,11 +266,11 @@ class ResultCommands(Commands):
     def timeline(
         self,
         *,
-        run: Annotated[Text, "run name from fab runs (default: the latest)"] = None,
-        job: Annotated[Text, "job whose latest run to draw, recorded now if it is missing"] = None,
-        open: Annotated[bool, "show the page in a browser"] = False,
+        run: Annotated[Text, "Run name as listed by `fab runs` (default: the latest)."] = None,
+        job: Annotated[Text, "Plot this job's latest run, recording it first if necessary."] = None,
+        open: Annotated[bool, "Open the page in a browser."] = False,
     ) -> "Result[Timeline]":
-        """Draw a run second by second, as PNG and HTML.
+        """Plot a run's timeline as PNG and HTML.
 
         Example: fab timeline --job books
         """
