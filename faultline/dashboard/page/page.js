@@ -210,7 +210,7 @@ function showProcess(row, one, faults) {
   const restarts = one.restarts ? `, restarted ${times(one.restarts)}` : "";
   const running = one.state === "RUNNING";
   const texts =
-    running ? [`running for ${one.uptime}`, ...faults.map((fault) => fault.text)] : [one.state];
+    running ? [`running (uptime ${one.uptime})`, ...faults.map((fault) => fault.text)] : [one.state];
   const summary = row.querySelector("summary");
   summary.textContent = `${one.name}: ${texts.join(", ")}${restarts}`;
   summary.className = running && !faults.length ? "" : "bad";
