@@ -36,7 +36,7 @@ def revise(
     top: int = 0,
     wait: bool,
 ) -> Result[JobResult]:
-    """Revise a job's files, and follow it until every replica has the new counts."""
+    """Apply a revision, then follow the job until every replica has the new counts."""
     start = time.time()
     with JobHosts(inventory) as cluster:
         spec, changes = change(cluster)

@@ -61,7 +61,7 @@ def record_history(
     missing = {host: str(error) for host, error in failed.items()}
     later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
     faults = [one for one in later if one["began"] <= end] or later  # all faults may have been late
-    gaps = [f"The fault history could not be read from {format_list(missing)}."] if missing else []
+    gaps = [f"the fault history could not be read from {format_list(missing)}"] if missing else []
     names = {host.name for host in inventory.hosts}  # `cluster.clients` uses names like h1 and h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
     verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)

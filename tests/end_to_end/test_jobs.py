@@ -46,7 +46,7 @@ def test_jobs_are_listed_and_deleted(cluster: TestCluster, folder: Path) -> None
     table = cluster.fab("jobs").stdout
     assert re.search(r"^shelf +complete +1 +11 B +2 ", table, re.MULTILINE)
     # A name that is not there: those that are like it are named
-    assert "did you mean shelf?" in cluster.fab("top", "--job", "shelv", code=2).stderr
+    assert "Did you mean shelf?" in cluster.fab("top", "--job", "shelv", code=2).stderr
 
     # If it is deleted; expect nothing left of it anywhere
     assert cluster.json("delete-job", "--job", "shelf", "--dry-run")["deleted"] == []
@@ -58,10 +58,10 @@ def test_jobs_are_listed_and_deleted(cluster: TestCluster, folder: Path) -> None
     assert "shelf" not in listed(cluster) | dict.fromkeys(jobs_on_disk(cluster))
     for host in host_names(cluster):
         assert not [*admin(cluster, host).scan_iter(match="{shelf}*")]
-    assert "(it was deleted)" in cluster.fab("top", "--job", "shelf", code=2).stderr
+    assert "was deleted" in cluster.fab("top", "--job", "shelf", code=2).stderr
     # and the name to be free for people, though it is another in Redis
     shown = cluster.fab("start-job", "--input", glob, "--name", "shelf", "--top", "0").stdout
-    assert "job shelf.2: started (you can still call it shelf," in shown
+    assert "job shelf.2: started (alias shelf," in shown
     assert cluster.json("top", "--job", "shelf")["job"] == "shelf.2"
     # Several at once, by age or number
     assert cluster.json("delete-job", "--older-than", "7d")["jobs"] == []
@@ -69,8 +69,8 @@ def test_jobs_are_listed_and_deleted(cluster: TestCluster, folder: Path) -> None
     gone = cluster.json("delete-job", "--all-but", str(kept), "--dry-run")["jobs"]
     assert len(gone) <= 2
     assert "shelf.2" not in gone
-    assert "--older-than '7x'" in cluster.fab("delete-job", "--older-than", "7x", code=2).stderr
-    assert "say which jobs" in cluster.fab("delete-job", code=2).stderr
+    assert "got '7x'" in cluster.fab("delete-job", "--older-than", "7x", code=2).stderr
+    assert "--job, --older-than or --all-but" in cluster.fab("delete-job", code=2).stderr
 
 
 def test_a_host_that_does_not_answer_is_named(cluster: TestCluster, folder: Path) -> None:
@@ -81,12 +81,14 @@ def test_a_host_that_does_not_answer_is_named(cluster: TestCluster, folder: Path
         found = cluster.json("jobs", code=1)
         assert [*found["unreachable"]] == ["h3"]
         assert next(j for j in found["jobs"] if j["name"] == "partial")["without"] == ["h3"]
-        assert "without the files of h3 (" in cluster.fab("jobs", code=1).stdout
+        assert "h3 is unreachable, so its files" in cluster.fab("jobs", code=1).stdout
         answer = cluster.json("top", "--job", "partial")
         assert ([*answer["unreachable"]], answer["complete"]) == (["h3"], True)
-        assert "without h3 (" in cluster.fab("count", "--words", "two", "--job", "partial").stdout
+        assert (
+            "h3 is unreachable" in cluster.fab("count", "--words", "two", "--job", "partial").stdout
+        )
         said = cluster.fab("read-repair", "--check", "--job", "partial", code=1).stdout
-        assert "unreachable: h3" in said
+        assert "h3 is unreachable" in said
         assert "differ" not in said
     finally:
         cluster.fab("start-redis", "--host", "h3")
@@ -104,10 +106,10 @@ def test_several_inputs(cluster: TestCluster, folder: Path) -> None:
     assert f"(input '{folder}/a.txt {folder}/b.txt {folder}/[bc].*')" in other
     # and each of the globs is retracted and updated
     none = cluster.fab("retract", "--input", "/no/such*", "--job", "several", code=2)
-    assert "no file that matches" in none.stdout + none.stderr
+    assert "No file in job several matches" in none.stdout + none.stderr
     both = ("--input", f"{folder}/a*", "--input", f"{folder}/b*")
     said = cluster.fab("retract", *both, "--job", "several").stdout
-    assert "2 retracted files: 0 splits to count, 2 splits to retract" in said
+    assert "2 retracted files (0 splits to count, 2 splits to retract" in said
     assert dict(cluster.json("top", "--job", "several")["words"]) == {"c": 2}
     (folder / "c.txt").write_text("changed")
     assert "--update --name several" in cluster.fab("verify", "--job", "several", code=2).stdout
@@ -115,7 +117,7 @@ def test_several_inputs(cluster: TestCluster, folder: Path) -> None:
     assert dict(answer["words"]) == {"a": 2, "b": 2, "changed": 1}
     assert (answer["files"]["new"], answer["files"]["changed"]) == (2, 1)
     again = cluster.fab("start-job", "--update", "--name", "several").stdout
-    assert "no file is new, changed or deleted" in again
+    assert "no new, changed or deleted" in again
     assert cluster.json("top", "--job", "several", "--repair")["repair"]["missing"] == 0
     assert cluster.json("verify", "--job", "several")["verdict"] == "valid"
 
@@ -147,5 +149,5 @@ def test_a_running_job_is_cancelled(cluster: TestCluster, folder: Path) -> None:
         assert cluster.json("cancel-job", "--job", "endless")["deleted"] == ["endless"]
         # Expect it to be gone, and who followed it to be told
         assert "endless" not in listed(cluster)
-        assert "endless: it was deleted" in ended(process, 2)[1]
+        assert "endless was deleted" in ended(process, 2)[1]
     until(lambda: not admin(cluster, "h1").exists(JobKeys("endless").manifest))

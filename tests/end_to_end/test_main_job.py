@@ -46,7 +46,7 @@ def test_counts_stay_exact_under_faults(lab: TestCluster) -> None:
 
     assert "fab provision" in lab.fab("kill-worker", code=2 if has_firewall else 1).stderr
     # Given hosts, which a second run does not change
-    assert ("hosts are plain processes on 127." in lab.fab("provision").stdout) != has_firewall
+    assert ("Hosts are plain processes on 127." in lab.fab("provision").stdout) != has_firewall
     lab.fab("wait-ready")
     assert not any(host["changed"] for host in lab.json("provision")["hosts"].values())
     # If a job meets a straggler and a cut; expect each side to miss what the other counts

@@ -98,4 +98,4 @@ def test_a_job_ends_well_where_no_run_can_be_written(
     other = changed(cluster, tmp_path, runs={"folder": f"{tmp_path}/taken"})
     done = other.fab("start-job", "--input", f"{folder}/a.txt", "--json")
     assert json.loads(done.stdout)["run"] is None
-    assert f"warning: run not recorded: {tmp_path}/taken" in done.stderr
+    assert f"run was not recorded. {tmp_path}/taken" in done.stderr

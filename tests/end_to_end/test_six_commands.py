@@ -50,7 +50,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
     with netns_cluster(tmp_path_factory.mktemp("six"), job={"adopt_after": 3}) as cluster:
         shown = on_terminal(cluster, "provision")
         assert re.search(r"^supervisord( +changed 1){3}", shown, re.MULTILINE), shown
-        assert shown.endswith("failed=0\nnext: fab start-job\n")
+        assert re.search(r"failed=0\n.*`fab start-job`.*\n\Z", shown), shown
         poll(lambda: all(map(cluster.all_run, ("h1", "h2", "h3"))))
         # Other tests would make stragglers of all workers.
         for name in ("cpu.shares", "cpu.weight"):
@@ -91,7 +91,7 @@ def repair_to_the_end(lab: TestCluster) -> None:
 
 
 def test_the_six_commands(lab: TestCluster) -> None:
-    assert "a sample text" in lab.fab("start-job").stdout
+    assert "sample text" in lab.fab("start-job").stdout
     assert lab.json("start-job", "--no-wait") == {"job": "sample-1", "attached": True}
     lab.fab("slow-worker", "--cpu", "50")
 
@@ -119,7 +119,7 @@ def test_the_six_commands(lab: TestCluster) -> None:
     summary = lab.json("start-job", "--name", "sample-1")
     assert sum(worker["splits"] for worker in summary["workers"]) >= summary["splits"]
     assert {row["process"] for row in summary["repairs"]} == {"read-repair"}
-    assert summary["workers"][0]["faults"] == ["limited to 50 % of one core"]
+    assert summary["workers"][0]["faults"] == ["limited to 50% of one core"]
     # If a replica loses the finished sample; expect start-job to start a new one all the same
     lab.fab("wipe-redis", "--host", "h1", "--yes")
     assert lab.json("start-job", "--no-wait")["job"] == "sample-2"
@@ -135,16 +135,16 @@ def test_who_waits_for_manual_repair_names_it(lab: TestCluster, bible: Corpus) -
     assert "[job] input" in lab.fab("start-job", "--repair", "manual", "--no-wait").stdout
     poll(lambda: job(lab).applied == len(bible.files))
     # Expect the sides to be named, each with its own count, on one screen
-    assert "the sides h1, h2 | h3;" in lab.fab("read-repair", code=1).stdout
+    assert "(h1, h2 | h3)" in lab.fab("read-repair", code=1).stdout
     replicas = lab.json("count", "--words", "the", "--each")["replicas"]
     first, last = (replicas[host]["words"][0][1] for host in ("h1", "h3"))
     assert first + last == bible.counts["the"]
     assert dict(lab.json("top", "--host", "h3")["words"])["the"] == last
     shown = on_terminal(lab, "status").splitlines()
     assert len(shown) <= 22
-    assert shown[1].startswith("  waits for fab read-repair: h1 misses")
-    assert "they stay so until: fab read-repair" in lab.fab("heal").stdout
-    assert "waits for fab read-repair" in lab.fab("verify", code=2).stdout
+    assert shown[1].startswith("  waiting for `fab read-repair`: h1 is missing")
+    assert "Run `fab read-repair`" in lab.fab("heal").stdout
+    assert "waiting for `fab read-repair`" in lab.fab("verify", code=2).stdout
     # If the only copies of some splits are lost, and workers die; expect exact counts
     lab.fab("wipe-redis", "--host", "h3", "--yes")
     lab.fab("kill-worker", "--all")
@@ -182,7 +182,7 @@ def test_a_lost_host_is_adopted_after_read_repair(lab: TestCluster, bible: Corpu
         lab.fab("stop-redis", "--host", "h3", "--for", "600")
     poll(lambda: state()["applied"])
     assert "fab read-repair" in state()["waits_for"][0]
-    assert "may now adopt the splits of h3" in lab.fab("read-repair", code=1).stdout
+    assert "adopt the splits assigned to h3" in lab.fab("read-repair", code=1).stdout
     poll(lambda: repair(lab) and state()["ended"])
-    assert "h1 driver adopted the splits of h3" in lab.fab("status", code=1).stdout
+    assert "h1 driver adopted splits from h3" in lab.fab("status", code=1).stdout
     assert lab.json("verify", "--without", "h3")["verdict"] == "valid"

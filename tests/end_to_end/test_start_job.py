@@ -27,50 +27,50 @@ from wc.backends.redis import keys
 pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("counting")]
 
 REFUSED = {
-    "no match": (["--input", "{folder}/*.none"], "no file matches {folder}/*.none"),
-    "a folder": (["--input", "{folder}"], "{folder} is a directory: name its files"),
+    "no match": (["--input", "{folder}/*.none"], "No files match {folder}/*.none"),
+    "a folder": (["--input", "{folder}"], "{folder} is a directory. Use a glob"),
     "one unreadable": (
         ["--input", "{folder}/*.txt"],
-        "1 of 2 inputs cannot be read:\n  {folder}/closed.txt: the workers' user",
+        "1 of 2 inputs cannot be read:\n  {folder}/closed.txt is not readable by the worker user",
     ),
     "a folder that is not there": (
         ["--input", "{folder}/nowhere/*.txt"],
-        "no file matches {folder}/nowhere/*.txt",
+        "No files match {folder}/nowhere/*.txt",
     ),
-    "a closed folder": (["--input", "{folder}/closed/*.txt"], "may not enter {folder}/closed"),
+    "a closed folder": (["--input", "{folder}/closed/*.txt"], "cannot access {folder}/closed"),
     "a file in a closed folder": (
         ["--input", "{folder}/closed/a.txt"],
-        "may not enter {folder}/closed",
+        "cannot access {folder}/closed",
     ),
-    "a closed folder below": (["--input", "{folder}/**/a.txt"], "may not enter {folder}/closed"),
-    "folders some closed": (["--input", "{folder}/*/a.txt"], "may not enter {folder}/closed"),
+    "a closed folder below": (["--input", "{folder}/**/a.txt"], "cannot access {folder}/closed"),
+    "folders some closed": (["--input", "{folder}/*/a.txt"], "cannot access {folder}/closed"),
     "a dangling link": (["--input", "{folder}/*.link"], "{folder}/dangling.link: No such file"),
     "a device": (["--input", "/dev/null"], "/dev/null is not a regular file"),
     "tokenizer": (
         ["--input", "{folder}/open.txt", "--tokenizer", "words"],
-        "--tokenizer 'words': allowed is one of whitespace, letters, tweets-csv",
+        "--tokenizer must be one of whitespace, letters, tweets-csv, got 'words'",
     ),
     "encoding errors": (
         ["--input", "{folder}/open.txt", "--encoding-errors", "ignore"],
-        "--encoding-errors 'ignore': allowed is one of strict, replace",
+        "--encoding-errors must be one of strict, replace, got 'ignore'",
     ),
     "split size": (
         ["--input", "{folder}/open.txt", "--split-size", "0"],
-        "--split-size '0': allowed is auto, or a size from 1B to 1024GiB: a whole number",
+        "--split-size must be 'auto' or a size between 1B and 1024GiB",
     ),
     "publish": (
         ["--input", "{folder}/open.txt", "--publish", "0"],
-        "--publish '0': allowed is auto, or all, or a whole number",
+        "'all' or an integer of at least 1, got '0'",
     ),
-    "publish in words": (["--input", "{folder}/open.txt", "--publish", "few"], "--publish 'few'"),
-    "publish of what is there": (["--update", "--name", "x", "--publish", "9"], "--publish: a job"),
-    "replace": (["--input", "{folder}/open.txt", "--replace"], "--replace: it needs --name NAME"),
-    "top": (["--input", "{folder}/open.txt", "--top", "-1"], "--top '-1': allowed is all, or"),
+    "publish in words": (["--input", "{folder}/open.txt", "--publish", "few"], "got 'few'"),
+    "publish of what is there": (["--update", "--name", "x", "--publish", "9"], "--publish cannot"),
+    "replace": (["--input", "{folder}/open.txt", "--replace"], "--replace requires --name"),
+    "top": (["--input", "{folder}/open.txt", "--top", "-1"], "--top must be 'all' or"),
     "a path for a name": (["--input", "{folder}/open.txt", "--name", "../x"], "job name '../x'"),
-    "a long name": (["--input", "{folder}/open.txt", "--name", "x" * 65], "use 1 to 64 letters"),
-    "empty input": (["--input", ""], "--input '': a glob is neither empty"),
-    "no input": (["--split-size", "1MB"], "--input is missing: name the files to count"),
-    "repair": (["--repair", "never"], "--repair 'never': allowed"),
+    "a long name": (["--input", "{folder}/open.txt", "--name", "x" * 65], "1 to 64 letters"),
+    "empty input": (["--input", ""], "--input '' is not a valid glob"),
+    "no input": (["--split-size", "1MB"], "--input is required"),
+    "repair": (["--repair", "never"], "--repair must be one of auto, manual, got 'never'"),
     "nothing to attach to": (["--name", "unheard-of"], "no job 'unheard-of' to attach to"),
 }
 
@@ -105,16 +105,16 @@ def test_a_known_name_attaches_if_it_is_the_same_job(cluster: TestCluster, folde
     first = cluster.fab("start-job", *given)
     assert "job known: started" in first.stdout
     for again in (given, ["--name", "known"]):
-        assert "job known: attached to it" in cluster.fab("start-job", *again).stdout
+        assert "job known: attached" in cluster.fab("start-job", *again).stdout
     for other, named in (
         (["--input", f"{folder}/b.txt"], f"{folder}/a.txt"),
         (["--input", f"{folder}/a.txt", "--tokenizer", "letters"], "tokenizer 'whitespace'"),
         (["--input", f"{folder}/a.txt", "--publish", "all"], "publish auto"),
     ):
         refused = cluster.fab("start-job", "--name", "known", *other, code=2).stderr
-        assert "job 'known' exists with other options" in refused
+        assert "'known' already exists with different settings" in refused
         assert named in refused
-        assert "choose another --name" in refused
+        assert "another --name" in refused
     assert cluster.json("top", "--job", "known")["words"] == [["a", 2], ["b", 1]]
     # If the file has changed since, expect the old result not to pass for that of the new file
     (folder / "a.txt").write_text("a new one")
@@ -122,8 +122,8 @@ def test_a_known_name_attaches_if_it_is_the_same_job(cluster: TestCluster, folde
     assert (answer["attached"], answer["words"]) == (True, [["a", 2], ["b", 1]])
     assert answer["files"] == {"new": 0, "changed": 1, "deleted": 0, "maybe_changed": 0}
     said = cluster.fab("start-job", *given, code=1)
-    assert "it had already ended; nothing was counted" in said.stdout
-    assert "out of date: 1 changed file" in said.stderr
+    assert "already finished, so nothing was counted" in said.stdout
+    assert "out of date (1 changed file)" in said.stderr
     assert cluster.json("start-job", *given, "--no-wait", code=1)["files"]["changed"] == 1
     # If the job is replaced, expect the new one under its name
     replaced = cluster.json("start-job", *given, "--replace")
@@ -162,7 +162,7 @@ def test_a_job_that_runs_while_nobody_watches(cluster: TestCluster, bible: Corpu
         assert begun == {"job": "unwatched", "attached": False}
         proof = cluster.json("verify", "--job", "unwatched", code=2)
         assert proof["verdict"] == "unknown"
-        assert "has not ended" in proof["reason"] or "does not know the job" in proof["reason"]
+        assert "has not finished" in proof["reason"]
         assert cluster.json("top", "--job", "unwatched")["complete"] is False
         assert cluster.json("status", "--job", "unwatched")["job"]["complete"] is False
         watcher = start(cluster, "--name", "unwatched", "--json", "--top", "all")
@@ -177,7 +177,7 @@ def test_input_that_is_not_text_is_given_up_and_named(cluster: TestCluster, fold
     (folder / "bad.txt").write_bytes(b"some text, then " * 1000 + b"\xff")
     done = cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "bad", "--json", code=1)
     assert "job bad: incomplete" in done.stderr
-    assert "1 split was given up:" in done.stderr
+    assert "1 split failed:" in done.stderr
     assert f"{folder}/bad.txt" in done.stderr
     answer = cluster.json("top", "--job", "bad")
     assert answer["complete"] is False
@@ -190,7 +190,7 @@ def test_input_that_is_not_text_is_given_up_and_named(cluster: TestCluster, fold
     proof = cluster.json("verify", "--job", "bad", code=2)
     assert (proof["verdict"], proof["reason"]) == (
         "unknown",
-        f"the job is incomplete: 1 split was given up, such as {dot}: {error['error']}",
+        f"The job is incomplete because 1 split failed. Split {dot}: {error['error']}",
     )
 
 

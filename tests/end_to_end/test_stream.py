@@ -124,7 +124,7 @@ def test_the_greatest_rate(
     assert kept_up[answer["rate"]]
     assert not all(kept_up.values())
     (folder / "0.txt").write_bytes(b"word " * 1000 + b"\xff")  # behind what planning reads
-    with pytest.raises(faultline.Error, match=r"cannot be counted, such as .* not UTF-8"):
+    with pytest.raises(faultline.Error, match=r"splits? failed\. .* not (valid )?UTF-8"):
         faultline.Cluster(cluster.path).stream(input=files, rate="max")
     after = cluster.json("jobs")["jobs"]
     assert [job["name"] for job in after] == [job["name"] for job in before]

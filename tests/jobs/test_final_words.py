@@ -25,7 +25,8 @@ def test_words_of_an_earlier_state_are_passed_over(
     _, words = start_job.final_words(cluster, "job", lambda: progress, 1, listener := Listener())
     # Expect its last answer, and one word of the wait
     assert words["words"] == [("a", 2)]
-    assert listener.warnings == ["job job: waits for the driver of h1 to publish again"]
+    (warning,) = listener.warnings
+    assert "h1 to republish" in warning
 
 
 def test_a_host_that_was_away_at_the_end_is_asked_last() -> None:

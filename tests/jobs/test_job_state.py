@@ -61,9 +61,9 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             SILENT,
             "counting",
             [
-                "1 split of h1 to be counted",
-                "1 split of h2 to be counted",
-                "h2 to answer (timed out)",
+                "1 split from h1 to be counted",
+                "1 split from h2 to be counted",
+                "h2 to respond: timed out",
             ],
         ),
         # Of each origin the most that any replica has counts.
@@ -72,8 +72,8 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             answer(published=False, ended=False, h1=origin(None, 1)),
             "converging",
             [
-                "h1 to get 3 splits of h2, the number of splits of h2",
-                "h2 to get 3 splits of h1, the number of splits of h1",
+                "h1 to receive 3 splits from h2 and the total split count from h2",
+                "h2 to receive 3 splits from h1 and the total split count from h1",
             ],
         ),
         # Cut off from each other, and both answer: one side has ended the job by itself.
@@ -81,21 +81,21 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             answer(outcome={"away": ["h2"]}),
             answer(published=False, ended=False, h1=origin(4, 0), digest="other"),
             "converging",
-            ["h2 to get 4 splits of h1; the others ended the job without it"],
+            ["h2 to receive 4 splits from h1 (the other hosts finished without it)"],
         ),
         (
             answer(),
             answer(digest="other"),
             "converging",
-            ["h1, h2 to agree on which splits they have (fab read-repair says what to do)"],
+            ["h1 and h2 to agree on which splits they have (see `fab read-repair`)"],
         ),
         (
             answer(h1=origin(4, 4, digest="x")),
             answer(h1=origin(4, 4, digest="y"), digest="other"),
             "converging",
-            ["h1, h2 to agree on the counts of h1's splits (fab read-repair says what to do)"],
+            ["h1 and h2 to agree on the counts from h1 (see `fab read-repair`)"],
         ),
-        (answer(), UNAWARE, "converging", ["h2 to hear of the job"]),
+        (answer(), UNAWARE, "converging", ["h2 to receive the job"]),
         (
             answer(),
             answer(published=False, ended=False),
@@ -103,7 +103,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             ["h2 to publish"],
         ),
         # A revision that no driver has read yet: the replicas are as they were.
-        (answer(), answer(ended=False), "publishing", ["the driver of h2 to end the job"]),
+        (answer(), answer(ended=False), "publishing", ["the driver on h2 to finish the job"]),
         (
             answer(dead=DEAD, h1=origin(4, 3, 1)),
             answer(dead=DEAD, h1=origin(4, 3, 1)),
@@ -117,7 +117,7 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             answer(ended=False, h1=origin(5, 5, revision=1)),
             answer(ended=False, h1=origin(5, 5, revision=1)),
             "enqueueing",
-            ["h2 to begin with the last change of the job's files"],
+            ["h2 to pick up the latest changes to the job's files"],
         ),
     ],
 )  # fmt: skip
@@ -146,7 +146,7 @@ def test_retracted_splits_are_in_no_figure() -> None:
     found = job_state("books", states)
     assert found is not None
     assert (found.state, found.applied, found.total) == ("converging", 3, 3)
-    assert found.waits_for == ("h2 to get 1 retraction of h1",)
+    assert found.waits_for == ("h2 to receive 1 retraction from h1",)
 
 
 def test_every_command_says_the_same() -> None:
@@ -156,12 +156,12 @@ def test_every_command_says_the_same() -> None:
     words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
     assert [*title(words)] == [
         "books on h1: converging, 9/9 splits",
-        "  waits for h2 to hear of the job",
+        "  waiting for h2 to receive the job",
     ]
     # A driver that is cut off is where it was, whatever the others have done since.
     progress = Progress({"h1": {"phase": "counting"}}, state=found)
     assert line(progress).startswith("converging: ")
-    assert line(progress).endswith(", waits for h2 to hear of the job")
+    assert line(progress).endswith(", waiting for h2 to receive the job")
 
 
 def test_a_job_that_nobody_knows_has_no_state() -> None:
@@ -177,11 +177,11 @@ def test_what_refuses_is_named_with_its_words_once() -> None:
     found = job_state("books", {"h1": counting | {"refuses": "OOM"}, "h2": counting})
     assert found is not None
     assert found.waits_for == (
-        "1 split of h1 to be counted",
-        "h1 to take writes (OOM)",
-        "replica h2 to go on (WRONGTYPE)",
-        "h1/worker-0 to go on (1 of 2 replicas)",
-        "origin h3 to go on (away, as seen from h1, h2)",
+        "1 split from h1 to be counted",
+        "h1 to accept writes: OOM",
+        "replica h2: WRONGTYPE",
+        "h1/worker-0: 1 of 2 replicas",
+        "origin h3: away (as seen from h1, h2)",
     )
     # ... and nothing once the job has ended
     ended = job_state("books", {"h1": answer() | {"refuses": "OOM"}, "h2": answer()})
@@ -200,6 +200,6 @@ def test_of_a_replica_it_is_said_who_has_trouble_with_it() -> None:
     )
     assert merged == {
         "replica h2": "OOM!",
-        "replica h3": "Timeout, as seen from h1, h2",
+        "replica h3": "Timeout (as seen from h1, h2)",
         "h2/worker-0": "1 of 3",
     }

@@ -46,7 +46,7 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
     assert said[:3] == [
         "planning: 1,000 files so far",
         "planning: 2,000 files so far",
-        "planning: the list is on its way",
+        "planning: receiving the file list",
     ]
 
 

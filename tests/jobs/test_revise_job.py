@@ -57,7 +57,7 @@ def test_counts_that_no_host_keeps_refuse_the_revision(monkeypatch: pytest.Monke
     hosts = Hosts({"h2": [2]})
     with pytest.raises(JobError) as refused:
         revised(monkeypatch, hosts)
-    assert "1 of the splits" in str(refused.value)
+    assert "1 compacted split" in str(refused.value)
     assert "--replace --name j --input '/in/*.txt' --input '/in/b c'" in str(refused.value)
     assert "activate" not in hosts.asked
 
@@ -66,8 +66,8 @@ def test_a_job_without_deltas_retracts_nothing(monkeypatch: pytest.MonkeyPatch) 
     hosts = Hosts({"h2": [2], "h3": [1]})
     with pytest.raises(JobError) as refused:
         revised(monkeypatch, hosts, commit="fcall")
-    assert "1 file cannot be retracted, as --commit fcall keeps" in str(refused.value)
-    assert str(refused.value).endswith("--input '/in/b c' --commit fcall")
+    assert "retract 1 file from job j, because --commit fcall" in str(refused.value)
+    assert str(refused.value).endswith("--input '/in/b c' --commit fcall`.")
     assert "revise" not in hosts.asked
 
 

@@ -21,11 +21,11 @@ def test_workers_that_go_and_come() -> None:
     both, one = {"worker-0": 1, "worker-1": 2}, {"worker-0": 1}
     assert told({"workers": both}) == []
     assert told({"workers": both}, {"workers": one}, {"workers": {**both, "worker-1": 3}}) == [
-        ("worker-gone", 1, None, "worker-1 is gone"),
-        ("worker-back", 2, None, "worker-1 was started"),
+        ("worker-gone", 1, None, "worker-1 went down"),
+        ("worker-back", 2, None, "worker-1 started"),
     ]
     assert told({"workers": one}, {"workers": {"worker-0": 9}}) == [
-        ("worker-back", 1, None, "worker-0 was started")
+        ("worker-back", 1, None, "worker-0 started")
     ]
 
 
@@ -33,13 +33,13 @@ def test_redis_that_is_away_and_another_one() -> None:
     first, second = {"redis": {"id": "a"}}, {"redis": {"id": "b"}}
     away = {"redis": None}
     assert told({}, first, away, away, first) == [
-        ("redis-away", 2, 4, "Redis does not answer"),
+        ("redis-away", 2, 4, "Redis not responding"),
     ]
     assert told(first, away, second) == [
-        ("redis-away", 1, 2, "Redis does not answer"),
-        ("redis-back", 2, None, "Redis was started again"),
+        ("redis-away", 1, 2, "Redis not responding"),
+        ("redis-back", 2, None, "Redis restarted"),
     ]
-    assert told(first, second) == [("redis-back", 1, None, "Redis was started again")]
+    assert told(first, second) == [("redis-back", 1, None, "Redis restarted")]
 
 
 def test_takeovers_and_backpressure() -> None:
@@ -52,8 +52,8 @@ def test_takeovers_and_backpressure() -> None:
     ]
     waited = [{"waited": seconds} for seconds in (0, 0, 0.5, 1.5, 1.5, 1.7)]
     assert told(*waited) == [
-        ("backpressure", 1, 3, "injection held back for 1.5 s"),
-        ("backpressure", 4, 5, "injection held back for 0.2 s"),
+        ("backpressure", 1, 3, "sending blocked for 1.5 s"),
+        ("backpressure", 4, 5, "sending blocked for 0.2 s"),
     ]
 
 

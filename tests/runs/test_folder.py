@@ -34,18 +34,18 @@ def test_a_run_names_what_it_lacks(runs: RunFolders) -> None:
     runs.write("whole", {RUN: json.dumps(facts | {"ended": True})})
     runs.write("part", {VERDICT: '{"verdict": "valid", "without": ["h3"]}'})
     assert runs.find("whole").unseen == []
-    assert runs.find("part").unseen == ["recorded before its end", "h3 not verified"]
+    assert runs.find("part").unseen == ["recorded while still running", "h3 not verified"]
 
 
 def test_written_found_and_removed(runs: RunFolders) -> None:
-    with pytest.raises(RunError, match="start-job leaves one there"):
+    with pytest.raises(RunError, match="recorded by `fab start-job`"):
         runs.find("latest")
     for start, name in enumerate(("old", "new")):
         write(runs, name, start)
     assert [run.name for run in runs.all()] == ["new", "old"]
     assert runs.find("latest").name == "new"
     assert runs.find(f"{runs.path}/old/").name == "old"
-    with pytest.raises(RunError, match='did you mean "old"'):
+    with pytest.raises(RunError, match='Did you mean "old"'):
         runs.find("odl")
     # If a verdict is written, expect it there, and the latest to be the same
     runs.write("old", {VERDICT: '{"verdict": "valid"}'})

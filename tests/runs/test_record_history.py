@@ -41,7 +41,7 @@ def test_a_history_becomes_a_run(inventory: Path, tmp_path: Path) -> None:
         found.value = None
     file = history.save(tmp_path / "kv.jsonl")
     cluster = faultline.Cluster(inventory)
-    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*: not as docs/formats"):
+    with pytest.raises(faultline.Error, match=r"inventory.toml, line 1: .*docs/formats"):
         cluster.record_history(inventory)
 
     recorded = cluster.record_history(file)
@@ -61,7 +61,7 @@ def test_operations_in_a_timeline() -> None:
     operations.append(Operation("other", "read", "x", 100.5, 102.5, UNKNOWN))
     events = client_events(operations, operations[5:6])
     assert [(one["kind"], one["text"]) for one in events] == [
-        ("wait", "read x waits"),
+        ("wait", "read x waiting"),
         ("witness", "write x 5"),
     ]
     table = [*seconds(operations, 100, 102.91)]
@@ -78,7 +78,7 @@ def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path
     read = Operation("a", "read", "x", START + 2, START + 3e9, OK, 1)
     (file := tmp_path / "long.jsonl").write_text(f"{write.line()}\n{read.line()}\n")
     cluster = faultline.Cluster(inventory)
-    assert cluster.record_history(file)["reason"] == "the faults of h1, h2, h3 are missing"
+    assert cluster.record_history(file)["reason"].endswith("not be read from h1, h2 and h3")
     assert cluster.run("check", codes=[2])["verdict"] == "unknown"
     assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
 
@@ -110,4 +110,4 @@ def test_a_run_shows_who_lost_writes_and_when(inventory: Path) -> None:
     assert cluster.run("check", codes=[1])["evidence"] == verdict.as_json()["evidence"]
     page = Path(cluster.timeline()["html"]).read_text()
     assert "20 acknowledged, then lost" in page
-    assert "s has lost 20 of 80 acknowledged elements" in page
+    assert "s lost 20 of 80 acknowledged elements" in page

@@ -25,7 +25,7 @@ def test_the_latency_of_a_killed_workers_files_is_known_later() -> None:
     assert (found["before_ms"], found["peak_ms"]) == (10, 3000)
     assert round(found["seconds"], 1) == 2.8  # the sixth second is the last slow one
     assert line(found) == (
-        "h2 worker-1 killed: latency up to 3,000 ms (10 ms before), recovered after 2.8 s"
+        "h2 worker-1 killed: latency rose from 10 ms to 3,000 ms, recovered after 2.8 s"
     )
 
 
@@ -33,14 +33,14 @@ def test_a_fault_that_nobody_notices() -> None:
     rows = table(10, 12, 14, 17, 10, 10)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert found["seconds"] == 0.0
-    assert line(found) == "h1 worker-1 killed: latency as before, up to 17 ms"
+    assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 17 ms)"
 
 
 def test_a_slow_second_long_after_a_fault_is_not_its_own() -> None:
     """Given a fault that nobody notices, and a slow second when all had been well for a while."""
     rows = table(14, 14, 14, 14, 14, 14, 309, 14, 14, 14)
     (found,) = recoveries(rows, [event("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
-    assert line(found) == "h1 worker-1 killed: latency as before, up to 14 ms"
+    assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
 
 
 def test_a_fault_that_is_over_once_it_ends() -> None:
@@ -48,7 +48,7 @@ def test_a_fault_that_is_over_once_it_ends() -> None:
     exact time than that."""
     rows = table(10, 10, 500, 500, 10, 10, 10)
     (found,) = recoveries(rows, [event("h1", "slow-worker", "worker-0 limited", 2.0, 4.0)], 0.0)
-    assert line(found).endswith("latency up to 500 ms (10 ms before), recovered within a second")
+    assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
 def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> None:
@@ -65,7 +65,7 @@ def test_one_fault_on_several_hosts_that_lasts_and_one_without_recovery() -> Non
     assert cut["text"] == "h1 no packets from h3, h3 no packets from h1"
     assert (cut["at"], cut["until"], cut["peak_ms"], cut["seconds"]) == (2.0, 6.0, 800, 1.0)
     assert slow["seconds"] is None
-    assert line(slow).endswith("not recovered in this time")
+    assert line(slow).endswith("no recovery observed")
 
 
 def test_what_came_before_the_stream() -> None:

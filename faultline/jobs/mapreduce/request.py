@@ -66,7 +66,7 @@ def request(
     task_timeout: QuantityOption = None,
     skip_bad_records: QuantityOption = None,
 ) -> MapReduceRequest:
-    """Check the options of `fab map-reduce --engine cluster`. Raises UsageError."""
+    """Validate the options for `fab map-reduce --engine cluster`. Raises UsageError."""
     if not inventory.job.shared_files:
         raise UsageError(
             "--engine cluster needs a shared file system to pass data from map tasks to reduce "

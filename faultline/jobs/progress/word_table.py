@@ -12,7 +12,7 @@ from provision.reporting.formats import printable
 
 
 def word_table(rows: Iterable[tuple[str, int]]) -> Table:
-    """Return a table of these words and counts."""
+    """Build a table from (word, count) pairs."""
     table = Table()
     table.add_column("count", justify="right")
     table.add_column("word")

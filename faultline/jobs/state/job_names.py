@@ -19,7 +19,7 @@ from faultline.wc_client.hosts import HostError, JobHosts
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import format_list
 
-#: Maximum number of names in a message.
+#: The maximum number of job names to suggest in a message.
 SHOWN = 5
 #: The characters used in the random suffix of a generated name.
 LETTERS = string.ascii_lowercase + string.digits

@@ -211,7 +211,7 @@ def _job(name: str, states: dict[str, HostState]) -> JobStatus | None:
         "applied": job_status.applied,
         "dead": job_status.dead,
         "origins": job_status.origins,
-        # Each replica keeps the statistics of its own host's queue.
+        # Each replica only keeps statistics for its own host's queue.
         "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
         "losses": job_results.losses(jobs),
         "stream": job_status.stream,

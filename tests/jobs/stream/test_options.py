@@ -28,17 +28,17 @@ def test_the_same_chance_again() -> None:
 @pytest.mark.parametrize(
     ("typed", "reason"),
     [
-        ({}, "say how many files a second"),
-        ({"rate": "20", "ramp": "1:2:3"}, "say how many files a second"),
-        ({"rate": "fast"}, "--rate 'fast'"),
-        ({"ramp": "20:200"}, "--ramp '20:200': allowed is FROM:TO:SECONDS"),
-        ({"rate": "20", "seed": "7"}, "--seed: it is for --poisson"),
-        ({"rate": "20", "policy": "drop"}, "--policy 'drop'"),
-        ({"rate": "100000", "duration": "1h"}, "360,000,000 files at most"),
-        ({"watch": "/new", "loop": True}, "--watch: files are sent when they come"),
-        ({"watch": "/new", "policy": "shed"}, "--policy shed: not with --watch"),
-        ({"watch": "s3://new"}, "--watch s3://new: allowed is a folder"),
-        ({"rate": "fast"}, "allowed is max, or a number from 0.001 to 1000000"),
+        ({}, "either --rate or --ramp"),
+        ({"rate": "20", "ramp": "1:2:3"}, "either --rate or --ramp"),
+        ({"rate": "fast"}, "got 'fast'"),
+        ({"ramp": "20:200"}, "FROM:TO:SECONDS, such as 20:200:60, got '20:200'"),
+        ({"rate": "20", "seed": "7"}, "--seed requires --poisson"),
+        ({"rate": "20", "policy": "drop"}, "block, shed, scale, got 'drop'"),
+        ({"rate": "100000", "duration": "1h"}, "360,000,000 files"),
+        ({"watch": "/new", "loop": True}, "--watch sends files as they arrive"),
+        ({"watch": "/new", "policy": "shed"}, "--policy shed cannot be used with --watch"),
+        ({"watch": "s3://new"}, "directory on the hosts, got the URL s3://new"),
+        ({"rate": "fast"}, "--rate must be 'max' or a number between 0.001 and 1000000"),
     ],
 )
 def test_what_is_refused(typed: dict[str, Any], reason: str) -> None:

@@ -44,7 +44,7 @@ def test_a_used_name(monkeypatch: pytest.MonkeyPatch) -> None:
     """Given a job under the name of a deleted one. Expect the command that deletes it."""
     monkeypatch.setattr(finding, "find", lambda *_: SimpleNamespace(name="clicks.2"))
     cluster: Any = Cluster()
-    with pytest.raises(JobError, match=r"fab delete-job --job clicks\.2$"):
+    with pytest.raises(JobError, match=r"fab delete-job --job clicks\.2`"):
         starting.start(cluster, request(name="clicks"))
 
 

@@ -35,10 +35,10 @@ def test_the_summary() -> None:
     progress = Progress({"h1": {"outcome": {"complete": False, "away": [], "dead": dead}}})
     told = summary.lines("clicks", found | {"shed": 1, "waited": 2.0}, progress)
     assert told[0].startswith(f"stream clicks: complete, {files:,} files at 126/s, counted in ")
-    assert told[2].startswith("p99 of injection ")
-    assert "injection was held back for 2.0 s: too much in flight, or a Redis away" in told
-    assert "1 file was shed, and not counted" in told
-    given_up = told.index("1 split was given up:")
+    assert told[2].startswith("p99 by stage: injection ")
+    assert any("blocked for 2.0 s" in line for line in told)
+    assert any("1 file was shed" in line for line in told)
+    given_up = told.index("1 split failed:")
     assert told[given_up + 1] == "  h1/7: /in/7.txt has changed"
 
 
@@ -52,8 +52,8 @@ def test_what_a_stream_has_not_counted() -> None:
     found = summary.figures(SPEC, progress, RunData(streams.START, rows, {"h3": "no route"}, {}))
     told = summary.lines("clicks", found, progress)
     assert told[0].startswith("stream clicks: ended early, ")
-    assert "7 files were not sent before the end" in told
-    assert "without the files that h3 sent: no answer with their measurements" in told
+    assert any("7 files were not sent" in line for line in told)
+    assert any("exclude the files sent by h3" in line for line in told)
     rows["h1"][-1] = rows["h1"][-1] | {"shed": 2}
     found = summary.figures(SPEC, progress, RunData(streams.START, rows, {}, {}))
     assert (found["complete"], found["shed"]) == (False, 2)

@@ -116,12 +116,12 @@ def test_how_much_is_published(published: bool, extent: dict[str, int] | None, t
         ({"h1": (0, 0, 0, 0)}, "background repair: nothing was missing"),
         (
             {"h1": (0, 0, 0, 0), "h2": (5, 5, 1200, 0)},
-            "background repair: h2 copied 1.2 kB of 5 splits",
+            "background repair: h2 copied 1.2 kB (5 splits)",
         ),
         (
             {"h1": (1, 1, 10, 0), "h3": (9000, 1, 10, 8999)},
-            "background repair: h1 copied 10 B of 1 split; "
-            "h3 copied 10 B of 1 split, dropped 8,999 for later rounds",
+            "background repair: h1 copied 10 B (1 split); "
+            "h3 copied 10 B (1 split), deferred 8,999 to later rounds",
         ),
     ],
 )
@@ -151,9 +151,12 @@ def checkpoint(seconds_ago: float, error: str = "") -> dict[str, Any]:
         (
             [checkpoint(23.0, "full"), checkpoint(13.0), checkpoint(3.0, "no space left")],
             "h1: checkpoint 13 s ago, 12 ms + fork 0.4 ms, 1.2 MB; "
-            "2 of 3 failed, 3 s ago: no space left",
+            "2 of 3 failed, most recently 3 s ago: no space left",
         ),
-        ([checkpoint(3.0, "full")], "h1: no checkpoint; 1 of 1 failed, 3 s ago: full"),
+        (
+            [checkpoint(3.0, "full")],
+            "h1: no checkpoint; 1 of 1 failed, most recently 3 s ago: full",
+        ),
     ],
 )
 def test_the_latest_checkpoint(history: list[dict[str, Any]], text: str) -> None:

@@ -72,7 +72,7 @@ STATUS: dict[str, Any] = {
         "h2": [{"seconds_ago": 4.1, "error": "Write error saving DB on disk: No space left " * 2}],
     },
     "unreadable": {},
-    "faults": [fault("h1", f"worker-{n}", "limited to 20 % of one core") for n in range(9)],
+    "faults": [fault("h1", f"worker-{n}", "limited to 20% of one core") for n in range(9)],
     "reachability": {"h1": {"h1": True, "h2": True, "h3": False}, "h2": {"h3": False}},
 }
 
@@ -84,7 +84,7 @@ def test_a_past_error_is_not_a_present_one() -> None:
     well = {**STATUS["replicas"], "h3": STATUS["replicas"]["h1"]}
     assert error_lines({**STATUS, "replicas": well}) == [line]
     (line,) = error_lines({**STATUS, "replicas": well, "reachability": {}})
-    assert line.startswith("replica h3 works again: 2 calls failed with OOM")
+    assert line.startswith("replica h3 (recovered): 2 calls failed with OOM")
 
 
 def test_it_fits_80_by_24() -> None:
@@ -98,14 +98,14 @@ def test_it_fits_80_by_24() -> None:
     text = " ".join(" ".join(lines).split())
     for part in (
         "1 splits of h1 to be counted",
-        "limited to 20 % of one core",
-        "more: fab status --all",
-        "h3 worker-1 40 50.0 MB/s 50 % 38 MB slowed",
+        "limited to 20% of one core",
+        "more (see `fab status --all`)",
+        "h3 worker-1 40 50.0 MB/s 50% 38 MB slowed",
         "h1 to h3, h2 to h3",
-        "checkpoint failed: h2: Write error saving DB on disk: No space left",
-        "5 running, worker-1 BACKOFF, worker-1 restarted 2x",
+        "checkpoint failed on h2: Write error saving DB on disk: No space left",
+        "5 running, worker-1 BACKOFF, worker-1 restarted twice",
         "no route to host",
         "timed out after 2 s",
-        "no answer from h3: faults and cut links there are not shown",
+        "No response from h3. Some faults",
     ):
         assert part in text

@@ -25,7 +25,7 @@ def test_panels_without_data_are_left_out() -> None:
                  redis_h2=nothing)
     )  # fmt: skip
     shown = {panel.title: [line.label for line in panel.lines] for panel in found}
-    assert shown == {"inputs per second": ["out"], "Redis memory, MB": ["h1"]}
+    assert shown == {"inputs per second": ["out"], "Redis memory (MB)": ["h1"]}
 
 
 def test_a_fault_of_several_hosts_is_one_band() -> None:
