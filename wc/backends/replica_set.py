@@ -91,7 +91,7 @@ class ReplicaSet:
             return {} if answer is None else {replicas[0].name: answer[0]}
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
         longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
-        for late in _in_time(calls, GRACE_SECONDS + self._grace_trips * longest):
+        for late in _wait_with_grace(calls, GRACE_SECONDS + self._grace_trips * longest):
             calls.pop(late).mark_slow()
         answers = {replica.name: future.result() for future, replica in calls.items()}
         return {name: answer[0] for name, answer in answers.items() if answer is not None}
@@ -103,7 +103,7 @@ class ReplicaSet:
             replica.close()
 
 
-def _in_time(
+def _wait_with_grace(
     calls: Iterable[Future[tuple[T] | None]], grace: float
 ) -> set[Future[tuple[T] | None]]:
     """Wait for the calls and return any that are still pending after the grace period."""

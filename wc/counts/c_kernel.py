@@ -1,13 +1,14 @@
-"""The compiled kernel: wc/counts/native/_kernel.c behind the interface of wc/counts/kernel.py.
+"""Adapt the C extension (native/_kernel.c) to the kernel interface in kernel.py.
 
-Importing it raises ImportError if the extension was not built. The work is divided so:
+Importing this module raises ImportError if the extension has not been built. How much work is done
+in C depends on the tokenizer:
 
-whitespace  C finds the words
-letters     C finds runs of letters and wide characters; Python cuts each distinct run that is not
-            ASCII into words
-tweets-csv  Python finds the words
+- whitespace: C finds the words.
+- letters: C finds runs of letters and non-ASCII characters, and Python splits each distinct
+  non-ASCII run into words.
+- tweets-csv: Python finds the words.
 
-With errors="replace", Python decodes the text first.
+With errors="replace", the text is decoded in Python first.
 """
 
 import os
@@ -24,19 +25,19 @@ from wc.text.word_limit import LONGEST_WORD, WordTooLong, is_too_long
 
 KERNEL = "c"
 
-#: At most one empty table. It keeps its memory (up to 16 MiB) for the next text.
+#: Caches at most one empty table, so that its memory (up to 16 MiB) can be reused.
 _spare: list[_kernel.Table] = []
 
-#: Number of a table's rows that are fetched at a time.
+#: The number of table rows to fetch at a time.
 ROWS = 4096
 
-#: Bytes of runs that are not ASCII, after which they are cut into words. So a word that is too long
-#: is noticed soon after it was read.
+#: Non-ASCII runs are split into words once they use this many bytes, so that an oversized word is
+#: detected soon after it is read.
 WIDE_BYTES = LONGEST_WORD
 
 
 def _table() -> _kernel.Table:
-    # A random seed, so that nobody can craft words against the hash that a table falls back to.
+    # Seed the fallback hash randomly so that an attacker cannot craft colliding words.
     return _kernel.Table(int.from_bytes(os.urandom(8), "little"))
 
 
@@ -71,7 +72,7 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
 
 
 def _pack_composed(table: _kernel.Table, name: str) -> bytes:
-    """Replace the words of whitespace by those of its later rules, and return their delta."""
+    """Normalize a table's words according to a newer whitespace tokenizer, then pack it."""
     packed, unusual = table.pack_with_unusual()
     if not (changed := changed_words(unusual, name)):
         return packed
@@ -100,7 +101,7 @@ def _count_letters(table: _kernel.Table, pieces: Iterable[bytes], name: str) -> 
 
 
 def _cut_runs(table: _kernel.Table, wide: _kernel.Table, name: str) -> None:
-    """Cut the runs of `wide` into words, and count each word as often as its run was counted."""
+    """Split the runs in `wide` into words and add them to `table`, weighted by run count."""
     first = 0
     while True:
         first, rows = wide.rows(first, ROWS)
@@ -115,7 +116,7 @@ def _cut_runs(table: _kernel.Table, wide: _kernel.Table, name: str) -> None:
             return
 
 
-#: The counting functions of the tokenizers whose words are found in C.
+#: Counting functions for the tokenizers that are implemented in C.
 _IN_C: dict[str, Callable[[_kernel.Table, Iterable[bytes], str], None]] = {
     "whitespace": _count_spaced,
     "letters": _count_letters,
@@ -123,7 +124,7 @@ _IN_C: dict[str, Callable[[_kernel.Table, Iterable[bytes], str], None]] = {
 
 
 def _bad_encoding(offset: int, ill_formed: bytes) -> BadEncoding:
-    """Return the error for a stream whose bytes from `offset` on cannot be decoded."""
+    """Build a BadEncoding error for the invalid bytes at `offset`."""
     try:
         ill_formed.decode()
     except UnicodeDecodeError as error:

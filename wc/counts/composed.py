@@ -1,6 +1,7 @@
-"""From the words of the tokenizer whitespace to those of its later rules (wc/text/tokenizers.py).
+"""Apply the newer whitespace tokenizers' rules to words that have already been split.
 
-Kernels find words in bytes, for speed. Few distinct words need another look.
+For speed, the kernels split raw bytes and then reprocess the few distinct words that need
+normalizing. See wc/text/tokenizers.py for the rules.
 """
 
 from __future__ import annotations
@@ -11,8 +12,10 @@ from wc.text.tokenizers import tokenizer
 
 
 def changed_words(text: str, name: str) -> dict[str, list[str]]:
-    """Return the words of ``text``, a word a line, that the tokenizer of that name may change, and
-    what it makes of each."""
+    """Map each word that the named tokenizer might change to its replacement words.
+
+    ``text`` contains one word per line.
+    """
     if _is_unchanged(text):
         return {}
     changed = {}

@@ -1,7 +1,7 @@
-"""The compressed form of a delta, in which replicas and archives keep those of large jobs.
+"""Compress deltas from large jobs for storage on replicas and in archives.
 
-It has the delta's checksum in the same place, so both forms give the same digests. A second
-checksum finds damage without expanding. The layout is in docs/formats.md.
+The original checksum stays at the same offset, so compression does not affect digests. A second
+checksum detects corruption without decompressing. See docs/formats.md for the layout.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ else:
 
 MAGIC = b"FLZ\x01"
 FRAME_START = 28
-#: Smaller deltas stay as they are.
+#: Deltas smaller than this are not compressed.
 SMALLEST_BYTES = 4096
-#: Zstandard's level. It halves a delta; the lower levels are hardly faster.
+#: The Zstandard level. This roughly halves a delta, and lower levels are barely faster.
 LEVEL = 1
 
 
 def compress(packed: bytes) -> bytes:
-    """Return the compressed form of a delta, or the delta itself if that is no larger."""
+    """Compress a delta, or return it unchanged if compression would not help."""
     if len(packed) < SMALLEST_BYTES:
         return packed
     frame = zstd.compress(packed, LEVEL)
@@ -37,18 +37,24 @@ def compress(packed: bytes) -> bytes:
 
 
 def expand(stored: bytes) -> bytes:
-    """Return the delta of either form. Damaged bytes stay as they are: every reader of deltas
-    refuses them."""
-    return zstd.decompress(memoryview(stored)[FRAME_START:]) if _is_sound(stored) else stored
+    """Decompress a delta if it is compressed.
+
+    Corrupt data is returned unchanged and will be rejected when it is parsed.
+    """
+    return (
+        zstd.decompress(memoryview(stored)[FRAME_START:])
+        if _is_valid_compressed(stored)
+        else stored
+    )
 
 
 def is_damaged(stored: bytes) -> bool:
-    """Return True unless a delta, in either form, has the right checksum."""
-    return not _is_sound(stored) and delta.is_damaged(stored)
+    """Return True if a compressed or uncompressed delta fails its checksum."""
+    return not _is_valid_compressed(stored) and delta.is_damaged(stored)
 
 
-def _is_sound(stored: bytes) -> bool:
-    """Return True for the compressed form with the right second checksum."""
+def _is_valid_compressed(stored: bytes) -> bool:
+    """Return True if the data is a compressed delta with a valid outer checksum."""
     if not stored.startswith(MAGIC):
         return False
     checksum, frame = stored[len(MAGIC) : delta.BODY_START], memoryview(stored)[FRAME_START:]

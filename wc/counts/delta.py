@@ -1,12 +1,12 @@
-"""The packed, immutable word counts of one split.
+"""Encode and decode deltas, which hold the packed, immutable word counts for one split.
 
-A delta is a pure function of the split's bytes and has exactly one encoding: equal counts give the
-same bytes on every host. So replicas can compare deltas by digest, also if a split was counted
-twice. `unpack` therefore refuses all bytes that `pack` would not have written.
+A delta depends only on the split's contents, and its encoding is canonical, so the same counts
+produce the same bytes on every host. This lets replicas compare deltas by digest, even if a split
+was counted twice. To enforce this, `unpack` rejects anything that `pack` would not have produced.
 
-Words are ordered by `word_hash`, which is the same on every machine, and words with equal hashes by
-their bytes. Hashes are spread evenly, so C code can sort by them without comparing words.
-The layout, byte by byte, is in docs/formats.md.
+Words are sorted by the platform-independent `word_hash`, with ties broken by their bytes. The
+hashes are evenly distributed, so the C code can sort without comparing words. See docs/formats.md
+for the exact layout.
 """
 
 import struct
@@ -22,7 +22,7 @@ import xxhash
 
 MAGIC = b"FLD"
 VERSION = 2
-DIGEST_START, BODY_START, HEADER_BYTES = 4, 20, 40  # the digest covers all bytes from 20 on
+DIGEST_START, BODY_START, HEADER_BYTES = 4, 20, 40  # the digest covers byte 20 onward
 
 _FIELDS = struct.Struct("<QQBB2s")  # distinct words, tokens, count width, length width, zeros
 _WIDTHS = (1, 2, 4, 8)
@@ -30,19 +30,19 @@ _MAX_WORD_BYTES = 2**32 - 1
 _MAX_64 = 2**64 - 1
 _TWO_NUMBERS = struct.Struct("<QQ")
 _digest = xxhash.xxh3_128_digest
-_HASHED_WHOLE = 15  # bytes of the longest word that is hashed as one number of 128 bits
+_HASHED_WHOLE = 15  # words up to this many bytes are hashed as one 128-bit integer
 _K0, _K1 = 0x9E3779B97F4A7C15, 0xD1B54A32D192ED03
 # array's type codes have platform-dependent sizes, so pick them by size.
 _TYPECODES = {array(code).itemsize: code for code in "QLIHB"}
 
 
 class DeltaError(ValueError):
-    """Bytes are no delta (truncated, damaged, not canonical), or counts do not fit into one."""
+    """A delta is truncated, corrupt or not canonical, or the counts cannot be encoded."""
 
 
 @dataclass(frozen=True)
 class Header:
-    """A delta's header: distinct words, tokens, bytes per count, bytes per length."""
+    """A delta's header, with the distinct and total word counts and the column widths in bytes."""
 
     words: int
     total: int
@@ -53,8 +53,8 @@ class Header:
 def pack(counts: Mapping[str, int]) -> bytes:
     """Encode `counts` as a delta.
 
-    Raises DeltaError for a count outside 1..2^64-1, a total or a word too large for its field,
-    or a word with no UTF-8 encoding (a lone surrogate).
+    Raises DeltaError if a count is outside 1..2^64-1, if the total or a word is too large for its
+    field, or if a word cannot be encoded as UTF-8 because it contains a lone surrogate.
     """
     try:
         encoded = [word.encode() for word in counts]
@@ -65,7 +65,7 @@ def pack(counts: Mapping[str, int]) -> bytes:
 
 
 def pack_encoded(words: list[bytes], counts: list[int]) -> bytes:
-    """Encode distinct words, already in UTF-8 (not checked), and their counts as a delta."""
+    """Pack words and their counts into a delta. The words must be distinct and valid UTF-8."""
     total = sum(counts)
     if (minimum := min(counts, default=1)) < 1:
         word = words[counts.index(minimum)].decode()
@@ -91,13 +91,13 @@ def pack_encoded(words: list[bytes], counts: list[int]) -> bytes:
 
 
 def unpack(delta: bytes) -> dict[str, int]:
-    """Return the counts by word, in the delta's order. Raises DeltaError unless all is correct."""
+    """Decode a delta into a dict of counts, in stored order. Raises DeltaError if invalid."""
     words, counts = unpack_encoded(delta)
     return dict(zip(map(bytes.decode, words), counts, strict=True))
 
 
 def unpack_encoded(delta: bytes) -> tuple[list[bytes], list[int]]:
-    """Return the distinct words, in UTF-8, and the count of each. Raises what `unpack` does."""
+    """Like `unpack`, but return parallel lists of UTF-8 encoded words and their counts."""
     head = verified(delta)
     lengths_start = HEADER_BYTES + head.words * head.count_width
     words_start = lengths_start + head.words * head.length_width
@@ -117,9 +117,10 @@ def unpack_encoded(delta: bytes) -> tuple[list[bytes], list[int]]:
 
 
 def header(delta: bytes, size: int | None = None) -> Header:
-    """Read the header and check it, also against the delta's size, but not the checksum.
+    """Parse and validate a delta's header without verifying the checksum.
 
-    ``size``: the delta's size in bytes, if ``delta`` is only its beginning. Raises DeltaError.
+    If ``delta`` is only a prefix, pass the full length as ``size``. Raises DeltaError if the header
+    is invalid or inconsistent with that length.
     """
     size = len(delta) if size is None else size
     if len(delta) < HEADER_BYTES:
@@ -155,7 +156,7 @@ def verified(delta: bytes) -> Header:
 
 
 def is_damaged(delta: bytes) -> bool:
-    """Return True unless the checksum is right. A delta of another version is not damaged."""
+    """Return True if a delta is corrupt. Deltas in other format versions are assumed intact."""
     if delta[:3] == MAGIC and delta[3:4] != bytes((VERSION,)):
         return False
     try:
@@ -166,22 +167,22 @@ def is_damaged(delta: bytes) -> bool:
 
 
 def checksum(delta: bytes) -> bytes:
-    """Return the delta's stated checksum, 16 bytes, without verifying it. Raises DeltaError."""
+    """Return a delta's stored 16-byte checksum without verifying it. Raises DeltaError."""
     if len(delta) < HEADER_BYTES:
         raise DeltaError(f"A delta must be at least {HEADER_BYTES} bytes long, got {len(delta)}.")
     return bytes(delta[DIGEST_START:BODY_START])
 
 
 def word_hash(word: bytes) -> int:
-    """Return the 32-bit hash that orders a word (UTF-8). Anybody can craft words that share one."""
+    """Return the 32-bit hash used to sort a UTF-8 word. It is not collision resistant."""
     return word_hashes((word,))[0]
 
 
 def word_hashes(words: Iterable[bytes]) -> list[int]:
     """Return the `word_hash` of each word.
 
-    Two numbers are multiplied to 128 bits and folded (the mixing step of Wang Yi's wyhash). The
-    code is one function without calls, as a large delta spends most of its time here.
+    The hash multiplies two integers and folds the 128-bit product, as in Wang Yi's wyhash.
+    Everything is inlined because this is the hot spot when processing a large delta.
     """
     from_bytes, two_numbers = int.from_bytes, _TWO_NUMBERS.unpack_from
     k0, k1, low_64 = _K0, _K1, _MAX_64
@@ -205,14 +206,14 @@ def word_hashes(words: Iterable[bytes]) -> list[int]:
 
 
 def _order(words: list[bytes]) -> list[int]:
-    """Return the indexes of the words in the order of a delta."""
-    # Sorting hashes alone is faster than sorting pairs of a hash and a word. As floats they compare
-    # in one step; ints of more than 30 bits compare digit by digit.
+    """Return the indexes that would sort the words into canonical order."""
+    # Sorting bare hashes is faster than sorting (hash, word) pairs. Use floats because they compare
+    # in one step, whereas ints over 30 bits compare digit by digit.
     keys = list(map(float, word_hashes(words)))
     order = sorted(range(len(words)), key=keys.__getitem__)
     ascending = [keys[index] for index in order]
     done = 0
-    # Rare: two words have the same hash.
+    # Break ties in the rare case of a hash collision.
     for index in compress(count(), map(eq, ascending, islice(ascending, 1, None))):
         if index >= done:
             done = bisect_right(ascending, ascending[index])
@@ -243,7 +244,7 @@ def _column(numbers: list[int], width: int) -> bytes:
 
 
 def numbers(column: bytes, width: int) -> "array[int]":
-    """Return the numbers of a column, each of `width` bytes."""
+    """Decode a column of little-endian integers that are each `width` bytes wide."""
     result = array(_TYPECODES[width], column)
     if sys.byteorder == "big":
         result.byteswap()
@@ -272,7 +273,7 @@ def _require_canonical(head: Header, values: list[int], lengths: list[int]) -> N
 
 def _require_utf8(words: list[bytes], start: int) -> None:
     try:
-        b" ".join(words).decode()  # no character can reach across a blank
+        b" ".join(words).decode()  # the spaces stop a character from spanning two words
     except UnicodeDecodeError as error:
         near = error.object[max(0, error.start - 40) : error.end + 40]
         raise DeltaError(

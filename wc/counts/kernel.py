@@ -1,8 +1,8 @@
-"""Counting and folding: the interface of all kernels, and the choice of one.
+"""Define the counting kernel interface and select an implementation.
 
-A kernel turns a stream of bytes into a delta (`count`) and adds deltas up (`Tally`). A delta has
-one encoding, so all kernels produce the same bytes, and hosts with different kernels may share a
-job. Callers import from here only.
+A kernel turns a byte stream into a delta (`count`) and sums deltas (`Tally`). The delta encoding is
+canonical, so all kernels produce identical output and hosts with different kernels can share a job.
+Always import from this module rather than from a specific kernel.
 """
 
 import importlib
@@ -29,46 +29,49 @@ __all__ = [
 
 
 class Tally(Protocol):
-    """A sum of deltas, by word."""
+    """Running word counts, built by summing deltas."""
 
     def add(self, *packed: bytes) -> None:
-        """Add the counts of deltas. One call with ten large deltas is faster than ten calls.
+        """Add one or more deltas. Passing them in a single call is faster.
 
-        Raises DeltaError; then nothing has changed.
+        If any delta is invalid, raise DeltaError and leave the tally unchanged.
         """
 
     def subtract(self, packed: bytes, /) -> None:
-        """Subtract a delta's counts. A word whose count becomes 0 is removed.
+        """Subtract a delta, removing words whose count drops to 0.
 
-        Raises DeltaError, or ValueError if a count would become negative; then nothing has changed.
+        Raises DeltaError if the delta is invalid, or ValueError if a count would become negative.
+        In both cases the tally is left unchanged.
         """
 
     def top(self, k: int, /) -> list[tuple[str, int]]:
-        """Return the k most frequent words and their counts; k = 0 returns all.
+        """Return the k most frequent words with their counts, or all words if k is 0.
 
-        They are in ZREVRANGE's order: by count, then by the word's UTF-8 bytes, both descending.
-        Raises ValueError for a negative k.
+        Like ZREVRANGE, this sorts in descending order by count and then by UTF-8 bytes. Raises
+        ValueError if k is negative.
         """
 
     def first(self, k: int, /) -> "Tally":
-        """Return a tally of the k most frequent words only; k = 0 takes all."""
+        """Return a new tally with the k most frequent words, or all words if k is 0."""
 
     def items(self) -> Iterable[tuple[str, int]]:
-        """Yield all (word, count) pairs, unordered. Do not change or pack the tally meanwhile."""
+        """Yield (word, count) pairs in any order. Do not modify or pack while iterating."""
 
     def parts(self, most: int, /) -> Iterable[list[int | bytes]]:
-        """Yield all words in parts of at most ``most``, as [count, word, count, word, ...]. Each
-        part is in ZREVRANGE's order. Do not change or pack the tally meanwhile."""
+        """Yield chunks of up to ``most`` words, as [count, word, count, word, ...].
+
+        Each chunk is sorted in ZREVRANGE order. Do not modify or pack the tally while iterating.
+        """
 
     def get(self, word: str, /) -> int:
-        """Return the count of `word`; 0 if it is not in the tally."""
+        """Return the count for `word`, or 0 if it is not in the tally."""
 
     def __len__(self) -> int:
         """Return the number of distinct words."""
 
     @property
     def total(self) -> int:
-        """The number of tokens: the sum of all counts."""
+        """The sum of all counts."""
 
     def pack(self) -> bytes:
         """Return all counts as one delta."""
@@ -81,19 +84,22 @@ class Kernel(Protocol):
     """The interface of a kernel module."""
 
     KERNEL: str
-    """The kernel's name, for people."""
+    """The kernel's display name."""
 
     @property
     def Tally(self) -> NewTally:  # noqa: N802  # a class
-        """The class of the kernel's tallies; a call makes an empty one."""
+        """The kernel's tally class. Call it to create an empty tally."""
 
     def count(self, pieces: Iterable[bytes], tokenizer: str, errors: str = "strict", /) -> bytes:
-        """Count the words in `pieces`, which are UTF-8 cut anywhere, and return their delta.
+        """Count the words in a stream of UTF-8 chunks and return them as a delta.
 
-        Memory is bounded by the largest piece, the distinct words and the longest word (tweets-csv:
-        longest record; letters: longest run without an ASCII character that is no letter).
-        errors: "strict" or "replace", as in Python. Raises BadEncoding, WordTooLong, BadRecord
-        (tweets-csv), ValueError for an unknown tokenizer, and what iterating over `pieces` raises.
+        Chunks may end in the middle of a character. `errors` is "strict" or "replace", as in
+        `bytes.decode`. Memory use is bounded by the largest chunk, the vocabulary and the longest
+        word. For tweets-csv, the last of these is the longest record, and for letters, it is the
+        longest run of letters and non-ASCII characters.
+
+        Raises BadEncoding, WordTooLong or BadRecord for bad input, and ValueError for an unknown
+        tokenizer. Exceptions from `pieces` are propagated.
         """
 
 

@@ -1,8 +1,7 @@
-"""Lookup of a few words' counts in deltas, without unpacking the deltas.
+"""Look up individual words in deltas without unpacking them.
 
-A delta's words are in the order of their hashes, which are spread evenly. So a word's hash predicts
-its index (interpolation search). To find the word's bytes, only the lengths of the words before it
-are added up.
+A delta's words are sorted by an evenly distributed hash, so they can be found by interpolation
+search. A word's byte offset is simply the sum of the preceding word lengths.
 """
 
 from __future__ import annotations
@@ -12,10 +11,10 @@ from itertools import count as counting
 
 from wc.counts import delta
 
-#: Number of predictions from hashes before the search halves its range instead: the hashes of
-#: crafted words may be spread unevenly.
+#: Fall back to binary search after this many interpolation steps, because crafted words can have
+#: unevenly distributed hashes.
 GUESSES = 20
-#: Number of different hashes.
+#: The number of possible hash values.
 HASHES = 1 << 32
 
 #: Returns the bytes [start, end) of a delta.
@@ -23,25 +22,25 @@ Read = Callable[[int, int], bytes]
 
 
 class Lookup:
-    """A sum of deltas for some words only."""
+    """Running totals for a fixed set of words."""
 
     def __init__(self, words: Iterable[str]) -> None:
         self._counts = {word.encode(): 0 for word in words}
         self._ordered = sorted((delta.word_hash(word), word) for word in self._counts)
 
     def get(self, word: str) -> int:
-        """Return the count of a word, which must be one of these."""
+        """Return the count for one of the words passed to the constructor."""
         return self._counts[word.encode()]
 
     def add(self, *packed: bytes) -> None:
-        """Add the counts of deltas. Raises DeltaError."""
+        """Add one or more deltas. Raises DeltaError if any is invalid."""
         for packed_delta in packed:
             self._change(_whole(packed_delta), 1)
 
     def add_parts(self, size: int, read: Read) -> None:
-        """Add the counts of a delta of `size` bytes, reading only a few parts of it.
+        """Add a delta of `size` bytes, reading only the parts that are needed.
 
-        The checksum is not verified. Raises DeltaError; then nothing was added.
+        The checksum is not verified. If DeltaError is raised, the totals are left unchanged.
         """
         head = delta.header(read(0, delta.HEADER_BYTES), size)
         self._change(_Words(head, read), 1)
@@ -67,7 +66,7 @@ def _whole(packed: bytes) -> _Words:
 
 
 class _Words:
-    """The words of a delta, with the position of the word that was read last."""
+    """A cursor that provides random access to the words in a delta."""
 
     def __init__(self, head: delta.Header, read: Read) -> None:
         self.number = head.words
@@ -92,9 +91,9 @@ class _Words:
         return int.from_bytes(self._read(start, start + self._width), "little")
 
     def find(self, target: tuple[int, bytes], low: int, before: int) -> int:
-        """Return the index of the first word that is not less than ``target``, from ``low`` on.
+        """Return the index of the first word at or after ``low`` that is >= ``target``.
 
-        ``target`` is a hash and a word's bytes; ``before`` is the hash of the word before ``low``.
+        ``target`` is a (hash, word) pair, and ``before`` is the hash of the word preceding ``low``.
         """
         high, behind = self.number, HASHES
         for guess in counting():

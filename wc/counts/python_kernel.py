@@ -1,7 +1,7 @@
-"""The kernel in plain Python, which is always available.
+"""The pure Python counting kernel, which is always available.
 
-For speed, words are bytes, and loops over them run in the interpreter's C code: `bytes.split`,
-`Counter.update`, `dict.update`.
+For speed, it keeps words as bytes and relies on methods that loop in C, such as `bytes.split`,
+`Counter.update` and `dict.update`.
 """
 
 import heapq
@@ -37,9 +37,9 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
 
 
 def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
-    """Count the words of `str.split()`, without making a str of each.
+    """Count words as `str.split()` would split them, without decoding every occurrence.
 
-    The text is split at ASCII white space first, then each distinct word at other white space.
+    Split on ASCII whitespace first, then split each distinct word on any other whitespace.
     """
     words = Whitespace[bytes]()
     counts: Counter[bytes] = Counter()
@@ -48,8 +48,8 @@ def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
     counts.update(words.finish())
     text = b"".join(counts).decode()
     if text.split() != [text]:
-        # White space other than the blank is not printable. A few more words are not printable
-        # either; splitting them changes nothing.
+        # Every whitespace character except the space is unprintable. This test also catches a few
+        # other words, but splitting them is harmless.
         distinct = b" ".join(counts).decode().split(" ")
         for word in [word for word in distinct if not word.isprintable()]:
             number = counts.pop(word.encode())

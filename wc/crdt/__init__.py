@@ -1,5 +1,5 @@
-"""The reference model of the PN-counter (pn_counter.py), against which the tests check Redis.
+"""The PN-counter CRDT and the types that describe a replica's state.
 
-The merge that really runs is the Lua function in wc/backends/lua/merge.lua. The other modules here
-describe what a replica holds, and run on hosts.
+pn_counter.py is a reference model that the tests compare with Redis. The production merge is
+implemented in wc/backends/lua/merge.lua. The other modules in this package run on hosts.
 """

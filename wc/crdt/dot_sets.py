@@ -1,4 +1,4 @@
-"""The dots of an origin that a replica has, as deltas or within its base. Pure."""
+"""Track which of an origin's dots (split IDs) a replica holds, and compute their digests."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from wc.crdt.status import NO_DIGEST
 
 @dataclass(frozen=True)
 class DotSets:
-    """One origin's dots on one replica: P (applied) and N (retracted) as bitmaps, and its base.
+    """The state of one origin's dots (split IDs) on one replica.
 
-    The base is the sum of dots 1..``through`` without the ``excluded`` ones, which are retracted.
-    ``base_digest`` is the digest of dots 1..``through``.
+    ``applied`` (P) and ``retracted`` (N) are bitmaps. The base is the sum of dots 1..``through``,
+    minus the retracted dots in ``excluded``. ``base_digest`` covers that whole range.
     """
 
     applied: bytes = b""
@@ -27,33 +27,36 @@ class DotSets:
 
     @property
     def base(self) -> tuple[int, bytes, str]:
-        """The identity of the base: equal values mean equal sums."""
+        """A tuple that identifies the base. Bases with equal tuples contain the same counts."""
         return self.through, self.excluded, self.base_digest
 
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
-        """Return those of ``seqs`` whose delta the replica has outside of its base."""
+        """Return the subset of ``seqs`` that is applied but not yet compacted into the base."""
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
 
 
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
-    """Return the n for which all replicas have dots 1..n, and those of these dots that all have
-    retracted, so that their counts are never needed again."""
+    """Work out which dots are safe to compact.
+
+    Return the highest n such that every replica has applied dots 1..n, and a bitmap of the dots in
+    that range that every replica has retracted. The retracted counts will never be needed again.
+    """
     through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
     retracted = bitmap.intersection([dots.retracted for dots in replicas])
     return through, bitmap.truncated(retracted, through)
 
 
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:
-    """Return a dot's part of its origin's digest, as wc/backends/lua/merge.lua computes it."""
+    """Compute an applied dot's contribution to the digest. This must match merge.lua."""
     text = f"{origin}/{seq}/".encode() + delta.checksum(packed)
     return sha1(text, usedforsecurity=False).hexdigest()
 
 
 def mark_digest(origin: str, seq: int) -> str:
-    """Return a retraction's part of its origin's digest, as merge.lua computes it."""
+    """Compute a retraction's contribution to the digest. This must match merge.lua."""
     return sha1(f"{origin}/{seq}/retracted".encode(), usedforsecurity=False).hexdigest()
 
 
 def xor(a: str, b: str) -> str:
-    """Return the XOR of two hexadecimal digests, also in hexadecimal."""
+    """XOR two hex digests and return the result in hex."""
     return f"{int(a, 16) ^ int(b, 16):040x}"

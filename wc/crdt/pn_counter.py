@@ -1,16 +1,18 @@
-"""The reference model: a delta-state PN-counter map whose actor is the split. Pure.
+"""An in-memory reference model of the delta-state PN-counter map, with one actor per split.
 
-P maps each applied dot (origin, seq) to the word counts of that split; N is the set of retracted
-dots. A dot's counts never change, so N needs no counts of its own: they are those of the same dot
-in P. Both sets only grow, and merge is the union of each, which makes the states a
-join-semilattice: merge is commutative, associative and idempotent, and never removes a dot. The
-value of a word is the sum over P minus the sum over N's dots in P.
+P maps each applied dot (origin, seq) to that split's word counts, and N is the set of retracted
+dots. A dot's counts never change, so N can refer to the counts in P instead of storing them. A
+word's value is its total over all dots that are in P but not in N.
 
-Shapiro, Preguiça, Baquero, Zawirski: A comprehensive study of Convergent and Commutative
-Replicated Data Types, INRIA RR-7506, 2011, for the PN-counter; Almeida, Shoker, Baquero:
-Delta State Replicated Data Types, 2018, for deltas that are themselves states.
+Both sets are grow-only and merge by union, so the states form a join-semilattice. Merging is
+commutative, associative and idempotent, and never removes a dot.
 
-The functions in wc/backends/lua/ are this model on Redis; property and stateful tests compare them.
+For the PN-counter, see Shapiro, Preguiça, Baquero and Zawirski, A comprehensive study of Convergent
+and Commutative Replicated Data Types, INRIA RR-7506, 2011. For delta states, see Almeida, Shoker
+and Baquero, Delta State Replicated Data Types, 2018.
+
+The functions in wc/backends/lua/ implement this model in Redis. Property-based and stateful tests
+check that the two agree.
 """
 
 from __future__ import annotations
@@ -22,38 +24,38 @@ from typing import NamedTuple
 
 
 class Dot(NamedTuple):
-    """A split's identity."""
+    """The unique ID of a split."""
 
     origin: str
     seq: int
 
 
 class Conflict(ValueError):
-    """Two states have different counts for one dot: they counted different bytes."""
+    """Two states have different counts for the same dot, so they counted different input."""
 
 
 @dataclass(frozen=True)
 class PNCounter:
-    """A state, or a delta, which has the same form: ``positive`` is P, ``negative`` is N."""
+    """A counter state or delta. ``positive`` is the set P and ``negative`` is the set N."""
 
     positive: Mapping[Dot, Mapping[str, int]] = field(default_factory=dict)
     negative: frozenset[Dot] = frozenset()
 
     def merge(self, other: PNCounter) -> PNCounter:
-        """Return the union of both states (their least upper bound). Raises Conflict."""
+        """Return the union (least upper bound) of two states. Raises Conflict if they disagree."""
         for dot in self.positive.keys() & other.positive.keys():
             if self.positive[dot] != other.positive[dot]:
                 raise Conflict(f"The two states have different counts for {dot.origin}/{dot.seq}.")
         return PNCounter({**self.positive, **other.positive}, self.negative | other.negative)
 
     def __le__(self, other: PNCounter) -> bool:
-        """Return True if ``other`` has all dots of this state."""
+        """Return True if ``other`` contains every dot in this state."""
         return self.positive.keys() <= other.positive.keys() and self.negative <= other.negative
 
     def value(self) -> dict[str, int]:
-        """Return the words and their counts.
+        """Return the count for each word.
 
-        No count is negative: a dot in N subtracts only the counts that P has for it.
+        Counts are never negative, because retracting a dot only cancels what that dot added.
         """
         total: Counter[str] = Counter()
         for dot, counts in self.positive.items():

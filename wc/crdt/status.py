@@ -1,4 +1,4 @@
-"""A replica's status of a job, by origin: the reply of the Redis function wc_status. Pure."""
+"""Parse a job's per-origin status on a replica, as returned by the wc_status Redis function."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ NO_DIGEST = "0" * 40
 
 @dataclass(frozen=True)
 class OriginStatus:
-    """One origin's state on one replica. The fields are numbers of dots, except:
+    """The state of one origin's splits on one replica.
 
-    ``total``, ``revision``, ``retracted_total``: the sealed manifest's number of splits, revision
-    and number of retracted splits; ``total`` is None until the manifest is sealed.
-    ``high``: the highest seq that was enqueued here.
-    ``copied_revision``: the revision of the manifest's copy here; -1 without one.
-    ``through``: dots 1..``through`` are in the base.
-    ``lost``: dots that are applied or retracted here, and whose counts the replica has lost.
+    Most fields are simple dot counts. The rest are:
+
+    - ``total``: the number of splits in the manifest, or None until it is sealed.
+    - ``revision``: the sealed manifest's revision.
+    - ``retracted_total``: the number of splits that the sealed manifest retracts.
+    - ``high``: the highest sequence number enqueued on this replica.
+    - ``copied_revision``: the revision of the stored manifest, or -1 if there is none.
+    - ``through``: the last dot covered by the base.
+    - ``lost``: the number of applied or retracted dots whose counts are missing.
     """
 
     total: int | None
@@ -36,7 +39,7 @@ class OriginStatus:
 
     @property
     def live_total(self) -> int | None:
-        """The number of splits that are not retracted; None until the manifest is sealed."""
+        """The number of unretracted splits, or None until the manifest is sealed."""
         return None if self.total is None else self.total - self.retracted_total
 
     @property
@@ -46,14 +49,13 @@ class OriginStatus:
 
     @property
     def unsettled(self) -> int:
-        """The number of sealed splits that are neither applied, dead nor retracted here."""
+        """The number of splits in the sealed manifest that are not applied, dead or retracted."""
         done = self.applied - self.lost + self.dead + self.retracted_unapplied
         return max(0, (self.total or 0) - done)
 
     @property
     def settled(self) -> bool:
-        """True if every dot is applied, dead or retracted here, no retraction is missing, and no
-        counts are lost."""
+        """True if every split is accounted for and no retractions or counts are missing."""
         if self.total is None or self.unsettled or self.lost:
             return False
         return self.retracted >= self.retracted_total
@@ -61,9 +63,9 @@ class OriginStatus:
 
 @dataclass(frozen=True)
 class JobStatus:
-    """One replica's state of a job.
+    """The state of a job on one replica.
 
-    ``attempts``: by origin, how often its dead splits were put back into the queue.
+    ``attempts`` maps each origin to the number of times its failed splits have been retried.
     """
 
     origins: dict[str, OriginStatus]
@@ -81,7 +83,7 @@ class JobStatus:
 
     @property
     def comparable(self) -> list[tuple[Any, ...]]:
-        """A summary of the state: replicas with equal summaries need no repair between them."""
+        """A summary for comparing replicas. No repair is needed if their summaries match."""
         return [
             (
                 name,
@@ -107,8 +109,11 @@ class JobStatus:
 
     @property
     def digest(self) -> str:
-        """The digests of all origins: equal if the applied and retracted dots are equal, and the
-        replica has their counts."""
+        """The combined digest for all origins.
+
+        Two replicas have the same digest if they have applied and retracted the same dots and
+        neither has lost any counts.
+        """
         return ",".join(
             f"{name}:{o.digest}" + (f" without {o.lost}" if o.lost else "")
             for name, o in sorted(self.origins.items())
@@ -116,13 +121,13 @@ class JobStatus:
 
 
 def parse(text: str | bytes) -> JobStatus:
-    """Parse the reply of the Redis function wc_status."""
+    """Parse the reply from the wc_status Redis function."""
     raw = json.loads(text)
     return JobStatus(
         origins={name: _origin(o) for name, o in sorted(raw["origins"].items())},
         stats={name: int(value) for name, value in raw["stats"].items()},
         published=raw["published"],
-        # Missing in the reply of an earlier version's library.
+        # Older versions of the function library omit this field.
         attempts={name: int(number) for name, number in raw.get("attempts", {}).items()},
     )
 

@@ -1,1 +1,1 @@
-"""Keep the replicas equal, by read repair and anti-entropy. Runs on hosts."""
+"""Keep the replicas in sync using read repair and anti-entropy. Runs on hosts."""

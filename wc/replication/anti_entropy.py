@@ -1,14 +1,15 @@
-"""Anti-entropy: one daemon per host, which keeps its own host's replica up to date.
+"""The anti-entropy daemon, which keeps this host's replica up to date.
 
-Drivers repair the jobs that they run. This daemon repairs the rest: a Redis that lost data after
-the job had ended, or a host that was cut off and whose driver is dead. Each round compares a few
-bytes per job and replica, and repairs only jobs in which the replicas differ. The daemon pulls: it
-copies missing dots to its own replica only, so that several hosts do not do the same work (Demers
-et al., Epidemic Algorithms for Replicated Database Maintenance, 1987). Its rate is limited, and the
-next round copies the rest.
+Drivers repair jobs while they are running. This daemon covers the remaining cases, such as Redis
+losing data after a job has finished, or a partitioned host whose driver has died.
 
-It writes only by merges, so it may run beside workers, drivers and other repairs, and may be killed
-at any time.
+Each round compares a few bytes per job and replica, and only repairs the jobs that differ. The
+daemon pulls data into its own replica and never pushes, so hosts do not duplicate each other's work
+(Demers et al., Epidemic Algorithms for Replicated Database Maintenance, 1987). Copying is rate
+limited, and anything left over waits for the next round.
+
+All writes are merges, so the daemon can run alongside workers, drivers and other repairs, and can
+be killed at any time.
 """
 
 from __future__ import annotations
@@ -39,17 +40,19 @@ from wc.replication.repair_stats import RepairStats
 
 log = logging.getLogger(__name__)
 
-#: Size of the token bucket, in seconds at the permitted rate. After a round that exceeded the rate,
-#: the next one begins when the bucket is full again, after this time.
+#: The token bucket's capacity, in seconds at the configured rate. After hitting the rate limit, the
+#: daemon waits this long for the bucket to refill.
 BURST_SECONDS = 1.0
-#: Maximum share of the processor's time for rounds that find no difference. They take longer with
-#: more jobs.
+#: The maximum fraction of CPU time to spend on rounds that find no differences. These rounds get
+#: slower as the number of jobs grows.
 SHARE = 0.02
 
 
 class AntiEntropy:
-    """The background repair of one host. Raises ConfigError if it is turned off, or the host has no
-    replica."""
+    """The background repair loop for one host.
+
+    Raises ConfigError if background repair is disabled or the host has no replica.
+    """
 
     def __init__(self, config: Config) -> None:
         if config.repair_interval_seconds <= 0:
@@ -65,20 +68,20 @@ class AntiEntropy:
         self._stats = RepairStats(config.host)
         self._stop = threading.Event()
         self._failing: set[str] = set()
-        self._copied: dict[str, int] = {}  # job that lacks dots -> dots copied so far
+        self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
 
     def stop(self) -> None:
-        """Stop after the calls that are under way, without copying more."""
+        """Stop as soon as the calls in progress have finished."""
         self._stop.set()
         self.bucket.close()
 
     def serve(self) -> None:
-        """Run rounds until ``stop``. A round repeats what failed in the one before.
+        """Run repair rounds until ``stop`` is called, retrying failures in the next round.
 
-        After a round that found no difference, skip rounds until a replica changes.
+        Once the replicas are in sync, rounds are skipped until one of them changes.
         """
         self.replicas.watch("repair")
-        alike: dict[str, Any] = {}  # change markers of replicas without differences
+        alike: dict[str, Any] = {}  # replica versions when they were last in sync
         while not self._stop.is_set():
             wait = self.config.repair_interval_seconds
             versions = self.replicas.ask_all(lambda replica: replica.version())
@@ -93,7 +96,7 @@ class AntiEntropy:
         self.replicas.close()
 
     def round(self) -> dict[str, Any]:
-        """Compare and repair every job once. Return the round's counts (``RepairStats.add``)."""
+        """Compare and repair every job once, and return the statistics for this round."""
         started = time.monotonic()
         reports: list[Report] = []
         specs: list[JobSpec] = []
@@ -114,9 +117,9 @@ class AntiEntropy:
         return counts
 
     def _jobs(self) -> list[JobSpec]:
-        """Return all reachable replicas' jobs, oldest first, and register them on the own replica.
+        """Collect jobs from all reachable replicas and register them locally.
 
-        Return [] while the own replica is away, because it cannot be repaired.
+        Return the jobs oldest first, or [] if the local replica is down and cannot be repaired.
         """
         answers = known_jobs(self.replicas)
         for name in self.replicas.by_name:
@@ -135,8 +138,10 @@ class AntiEntropy:
         return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
     def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
-        """Return the origins of each job in which the replicas that answer differ; all origins if
-        that is unknown. Log the jobs without any."""
+        """For each job, return the origins on which the reachable replicas disagree.
+
+        If the replicas cannot be compared, return all origins. Also log jobs that have caught up.
+        """
         peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
         own = peers.pop(self._own.name, {})
         different: dict[str, Sequence[str]] = {spec.name: spec.origins for spec in specs}
@@ -151,7 +156,7 @@ class AntiEntropy:
         return different
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
-        """Copy to the own replica what it lacks of these origins of a job."""
+        """Copy a job's missing splits from the given origins into the local replica."""
         repair = Repair(
             self.replicas,
             spec.name,
@@ -171,8 +176,11 @@ class AntiEntropy:
         return report
 
     def _settle_disputes(self, job: str, report: Report) -> None:
-        """Log disputed dots. If some belong to this host's origin, reopen an ended job, so that the
-        driver has their splits counted again."""
+        """Log splits with conflicting counts and arrange for them to be recounted.
+
+        If the job has finished and any of the splits belong to this host, reopen the job so that
+        the driver picks them up.
+        """
         task, disputed = f"checking {job}", report.disputed
         bases = [f"the compacted splits from {origin}" for origin in report.disputed_bases]
         if not disputed and not bases:
@@ -187,7 +195,7 @@ class AntiEntropy:
             folder.reopen()
 
     def _log(self, job: str, report: Report) -> None:
-        """Log one line when a job begins to lack dots, and one when it is up to date again."""
+        """Log once when a job falls behind, and again when it catches up."""
         if report.missing and job not in self._copied:
             self._copied[job] = 0
             log.info("%s: this replica is missing %s", job, plural(report.missing, "split"))
@@ -199,7 +207,7 @@ class AntiEntropy:
 
     @contextmanager
     def _attempt(self, task: str) -> Iterator[None]:
-        """Log any exception of the block, and suppress it."""
+        """Log and suppress any exception raised in the block."""
         try:
             yield
         except Exception as error:
@@ -208,7 +216,7 @@ class AntiEntropy:
             self._succeeded(task)
 
     def _failed(self, task: str, reason: object) -> None:
-        """Log a failure, but only the first until the task succeeds again: rounds are frequent."""
+        """Log a failure unless the task was already failing, to avoid flooding the log."""
         if task not in self._failing:
             self._failing.add(task)
             log.warning("%s: %s", task, reason)

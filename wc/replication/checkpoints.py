@@ -1,8 +1,7 @@
-"""Takes checkpoints of a host's Redis, and records them in a file beside the jobs.
+"""Take checkpoints of a host's Redis server and log them to a file in the jobs directory.
 
-The record has the latest checkpoints, including failed ones. It is not in Redis, where each entry
-would be a change that needs another checkpoint. And a Redis that returns to an earlier checkpoint
-would have lost the entries after it.
+The log lists recent checkpoints, including failed ones. It is kept outside Redis because each entry
+would otherwise trigger another checkpoint, and rolling back would erase the newer entries.
 """
 
 from __future__ import annotations
@@ -25,18 +24,21 @@ from wc.core.config import Config
 from wc.core.files import atomic_file
 
 NAME = ".checkpoints.json"
-#: Maximum number of checkpoints in the record, by default an hour's, and in ``history``.
+#: How many checkpoints to keep (an hour's worth by default), and how many ``history`` returns.
 KEPT, SHOWN = 360, 20
-#: Maximum delay of a file system's clock, in seconds.
+#: How far file timestamps can lag behind the system clock, in seconds.
 TICK_SECONDS = 0.02
-#: A warning in Redis' log: the role (C is the child that saves, M the server), and the text.
+#: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
 WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (.+)$", re.MULTILINE)
 
 
 class Checkpoint(msgspec.Struct, frozen=True):
-    """One checkpoint: its begin ``at`` (seconds since 1970), its duration, and the duration of the
-    fork, during which Redis serves nobody. ``bytes`` is the file's size, 0 if unknown. ``error`` is
-    the reason of a failure, else ""."""
+    """The result of one checkpoint.
+
+    ``at`` is the start time as a Unix timestamp. ``fork_milliseconds`` is how long Redis was
+    blocked while forking. ``bytes`` is the file size, or 0 if unknown. ``error`` is empty unless
+    the checkpoint failed.
+    """
 
     at: float
     milliseconds: float
@@ -46,7 +48,7 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 def take(server: Replica, config: Config) -> Checkpoint:
-    """Take a checkpoint of the host's own ``server``. Record and return it, also if it failed."""
+    """Checkpoint this host's server, then log and return the result, even on failure."""
     log = config.data and config.data / "log" / "redis.log"
     begun, log_size = time.time(), _size(log)
     try:
@@ -62,20 +64,20 @@ def take(server: Replica, config: Config) -> Checkpoint:
         else:
             reason = _warning(log, log_size) or "See the Redis log for details."
             checkpoint = Checkpoint(saved.at, _milliseconds(saved.seconds), fork, 0, reason)
-    with suppress(OSError), _locked(config.jobs):  # with a full disk, only the record is lost
+    with suppress(OSError), _locked(config.jobs):  # a full disk only costs us the log entry
         record = _latest([*_read(config.jobs), checkpoint], KEPT)
         atomic_file.write(config.jobs / NAME, msgspec.json.encode(record), durable=False)
     return checkpoint
 
 
 def facts(checkpoint: Checkpoint) -> dict[str, Any]:
-    """Return a checkpoint as commands print it, with its age by the host's own clock."""
+    """Convert a checkpoint to a dict for output, adding its age according to the host's clock."""
     age = max(0.0, time.time() - checkpoint.at)
     return {**msgspec.structs.asdict(checkpoint), "seconds_ago": round(age, 3)}
 
 
 def history(jobs: Path) -> list[dict[str, Any]]:
-    """Return the ``facts`` of the latest checkpoints, the newest last."""
+    """Return the most recent checkpoints as dicts, oldest first."""
     return [facts(checkpoint) for checkpoint in _latest(_read(jobs), SHOWN)]
 
 
@@ -87,7 +89,7 @@ def _read(jobs: Path) -> list[Checkpoint]:
 
 
 def _latest(checkpoints: list[Checkpoint], limit: int) -> list[Checkpoint]:
-    """Return the latest ``limit`` checkpoints, always with the last successful one."""
+    """Return the last ``limit`` checkpoints, always including the most recent successful one."""
     successful = [checkpoint for checkpoint in checkpoints if not checkpoint.error][-1:]
     latest = checkpoints[-limit:]
     return latest if not successful or successful[0] in latest else [*successful, *latest[1:]]
@@ -95,7 +97,7 @@ def _latest(checkpoints: list[Checkpoint], limit: int) -> list[Checkpoint]:
 
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Hold a lock on the folder, so that no other process writes the record."""
+    """Lock the directory so that only one process at a time updates the checkpoint log."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -105,9 +107,10 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float, int]:
-    """Return the save's duration in seconds, and the file's size.
+    """Return the save's duration in seconds and the size of the dump file.
 
-    The save ends when the file is renamed. Redis notices that up to 0.1 s later.
+    The duration is based on when the file was renamed, because Redis can take up to 0.1 s to notice
+    that the save has finished.
     """
     try:
         status = (config.data / "redis" / "dump.rdb").stat() if config.data else None
@@ -127,12 +130,12 @@ def _size(log: Path | None) -> int:
 
 
 def _warning(log: Path | None, start: int) -> str:
-    """Return the first warning in the log after ``start`` bytes: the child's, else the server's."""
+    """Return the first warning after byte ``start`` of the log, preferring the child process's."""
     try:
         text = log.read_bytes() if log else b""
     except OSError:
         return ""
-    # A log that is shorter than before has been rotated.
+    # If the log has shrunk, it was rotated.
     recent = text[start if start <= len(text) else 0 :].decode(errors="replace")
     warnings = sorted(WARNING.findall(recent), key=lambda warning: warning[0])
     return warnings[0][1] if warnings else ""

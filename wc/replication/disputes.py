@@ -1,11 +1,12 @@
-"""Finds disputed dots: dots for which replicas hold different counts.
+"""Find disputed dots, which are splits whose counts differ between replicas.
 
-A split always has the same counts, so a dispute means that workers count differently, or that a
-delta was damaged in transit. Different digests show that there is a dispute, and checksums of the
-deltas show the disputed dots. Nothing tells which counts are right. So the origin's driver removes
-all of them, and the splits are counted again (wc/driver/job_loop.py). Counts inside a base cannot
-be removed: then only the whole job can be counted again. A digest may also be wrong itself, if its
-key was lost.
+A split should always produce the same counts, so a dispute means that workers disagree or that a
+delta was corrupted in transit. Mismatched digests reveal a dispute, and the delta checksums
+identify the splits involved. There is no way to tell which counts are right, so the origin's driver
+discards every copy and has the splits recounted (wc/driver/job_loop.py).
+
+Compacted counts cannot be removed individually, so a dispute within a base requires rerunning the
+whole job. A digest can also be wrong simply because its key was lost.
 """
 
 from __future__ import annotations
@@ -19,9 +20,12 @@ from wc.crdt.dot_sets import DotSets
 
 
 class Dispute(NamedTuple):
-    """The disputed ``dots`` of one origin outside all bases, ascending. ``unexplained`` is True if
-    there are none, and yet the digests of equal dots differ: a digest is wrong, or a dot inside a
-    base is disputed, where it cannot be identified."""
+    """The splits from one origin on which the replicas disagree.
+
+    ``dots`` lists the uncompacted ones in ascending order. ``unexplained`` is True if that list is
+    empty but the digests differ even though the replicas hold the same dots. In that case, either a
+    digest is wrong or the disputed split is hidden inside a base.
+    """
 
     dots: list[int]
     unexplained: bool
@@ -30,8 +34,10 @@ class Dispute(NamedTuple):
 def find_dispute(
     replicas: ReplicaSet, job: str, origin: str, dots: Mapping[str, DotSets]
 ) -> Dispute:
-    """Return the dispute between the replicas whose dot sets are in ``dots``, by name. Never raises
-    for a lost replica."""
+    """Find splits whose counts differ between replicas, ignoring unreachable replicas.
+
+    ``dots`` maps the name of each replica to compare to its dot sets.
+    """
     among = [replicas.by_name[name] for name in dots]
     statuses = replicas.ask_all(lambda r: r.job(job).status([origin]), among).values()
     if len({s.digest for s in statuses}) < 2 or any(s.lost for s in statuses):
@@ -47,7 +53,7 @@ def find_dispute(
     ]
     if disputed:
         return Dispute(disputed, unexplained=False)
-    # Digests also differ if dots were applied or retracted meanwhile.
+    # The digests could also differ because of a concurrent commit or retraction.
     now = replicas.ask_all(lambda r: r.job(job).dot_sets(origin), among)
     return Dispute([], unexplained=len(_contents([*dots.values(), *now.values()])) == 1)
 

@@ -1,8 +1,8 @@
-"""Deletes jobs: on this host at once, and on a host that was away as soon as it is back.
+"""Delete jobs on this host and propagate the deletion to hosts that were unreachable.
 
-A deleted job leaves a tombstone on each host's disk and on each replica. Each host's driver looks
-for tombstones that its host lacks, and deletes their jobs like the command. So a host that was away
-does not bring the job back, and neither does a Redis that returned to an earlier checkpoint.
+Deleting a job leaves a tombstone on every host's disk and on every replica. Each driver watches for
+tombstones that its host has not seen and deletes the corresponding jobs. This prevents a job from
+being resurrected when a host comes back or Redis rolls back to an earlier checkpoint.
 """
 
 from __future__ import annotations
@@ -26,31 +26,34 @@ from wc.jobs.tombstones import Tombstones
 
 log = logging.getLogger(__name__)
 
-#: Seconds between two purges of deleted jobs' keys. A worker that was stopped or cut off may commit
-#: long after the deletion.
+#: How often to purge the keys of deleted jobs, in seconds. A paused or partitioned worker can still
+#: commit long after a deletion.
 PURGE_SECONDS = 10.0
 
 
 def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
-    """Delete these jobs on this host. The call may be repeated.
+    """Delete jobs on this host. This is safe to call more than once.
 
-    Raises Unavailable if the host's replica does not answer: the driver deletes them there later.
+    Raises Unavailable if the local replica is unreachable, in which case the driver finishes the
+    deletion later.
     """
     try:
         on_disk.add(jobs, tombstones)
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
-        for name in tombstones:  # that makes room; without a tombstone the driver restores them
+        # Free up space for the tombstones. Without them, the driver would restore the jobs.
+        for name in tombstones:
             _remove(jobs, name)
         on_disk.add(jobs, tombstones)
     for name in tombstones:
-        _remove(jobs, name)  # before the replica has the tombstone: the driver looks for that
+        # Do this first, because the driver only retries while the replica has no tombstone.
+        _remove(jobs, name)
     own.registry.delete(tombstones)
 
 
 def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
-    """Return each reachable replica's jobs, without those that any of them has deleted."""
+    """Return the jobs on each reachable replica, excluding jobs that any replica has deleted."""
     answers = replicas.ask_all(lambda r: (r.registry.jobs(), r.registry.deleted()))
     deleted = {name for _, tombstones in answers.values() for name in tombstones}
     return {
@@ -60,7 +63,7 @@ def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
 
 
 class JobDeletion:
-    """The driver's part: deletes jobs on its host that were deleted on other hosts."""
+    """A driver task that applies deletions made on other hosts to this host."""
 
     def __init__(self, replicas: ReplicaSet, own: Replica, jobs: Path) -> None:
         self._replicas = replicas
@@ -69,8 +72,7 @@ class JobDeletion:
         self._purge_at = 0.0
 
     def run(self) -> list[str]:
-        """Delete the jobs of new tombstones, and return their names. Never raises for a lost
-        replica."""
+        """Delete jobs with new tombstones and return their names. Skip unreachable replicas."""
         answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
         disk = on_disk.read(self._jobs)
         tombstones = _union([disk, *answers.values()])
@@ -95,9 +97,9 @@ def _union(tombstones: Iterable[Tombstones]) -> Tombstones:
 
 
 def _remove(jobs: Path, name: str) -> None:
-    """Remove a job's folder. It is renamed first, so that it disappears at once. Raises OSError."""
+    """Remove a job's directory, renaming it first so it disappears atomically. Raises OSError."""
     gone = jobs / f".deleted-{name}"
-    if gone.exists():  # a removal was cut short
+    if gone.exists():  # an earlier removal was interrupted
         shutil.rmtree(gone)
     with suppress(FileNotFoundError):
         os.rename(jobs / name, gone)

@@ -1,8 +1,7 @@
-"""A running total of one replica's counts. Each refresh folds only new dots.
+"""Maintain a running total of one replica's counts.
 
-A dot's delta never changes, so no dot is read twice. A refresh also subtracts the dots that were
-retracted after the last one. If the replica's base covers dots that the view has not added, the
-view starts again from the base.
+Deltas are immutable, so each refresh only needs to add new dots and subtract newly retracted ones.
+If the replica has compacted dots that the view has not seen yet, the view is rebuilt from the base.
 """
 
 from __future__ import annotations
@@ -21,15 +20,15 @@ from wc.counts.kernel import Tally
 from wc.counts.lookup import Lookup
 from wc.crdt.dot_sets import DotSets
 
-#: Maximum attempts of a refresh. It starts again if the replica's base changes meanwhile.
+#: The maximum number of attempts per refresh. A refresh restarts if the base changes midway.
 TRIES = 10
-#: Approximate size of a batch in bytes, and its maximum number of deltas. Adding a batch in one
-#: call takes half the time of single calls.
+#: The approximate batch size in bytes, and the maximum number of deltas per batch. Adding a batch
+#: is twice as fast as adding its deltas one by one.
 BATCH_BYTES, BATCH_DOTS = 32 << 20, 256
 
 
 class Sum(Protocol):
-    """An accumulator of deltas: a tally, or the counts of some words (wc/counts/lookup.py)."""
+    """An object that accumulates deltas, such as a Tally or a Lookup (wc/counts/lookup.py)."""
 
     def add(self, *packed: bytes) -> None: ...
 
@@ -40,32 +39,32 @@ T = TypeVar("T", bound=Sum)
 
 
 class Fold(Generic[T]):
-    """The sum of one job's deltas on one replica. ``new`` makes an empty sum."""
+    """The running sum of a job's deltas on one replica. ``new`` creates an empty accumulator."""
 
     def __init__(self, origins: Sequence[str], new: Callable[[], T]) -> None:
         self._origins = tuple(origins)
         self._new = new
-        #: Origins of which the last refresh did not find all counts: the sum lacks them.
+        #: Origins whose counts were partly missing at the last refresh, leaving the sum incomplete.
         self.incomplete: set[str] = set()
         self._begin()
 
     def _begin(self) -> None:
         self.tally = self._new()
-        # Bitmaps by origin: the added dots, and those of them that were subtracted again.
+        # Per-origin bitmaps of the dots that have been added, and of any subtracted since.
         self._added = {origin: bytearray() for origin in self._origins}
         self._subtracted = {origin: bytearray() for origin in self._origins}
-        self._batch: list[tuple[str, int, bytes]] = []  # dots that are still to be added
+        self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
 
     def refresh(self, store: ResultStore) -> int:
-        """Fold the dots that are new on this replica. Return their number."""
+        """Bring the sum up to date with the replica, and return the number of dots processed."""
         new = 0
-        self._batch.clear()  # may have dots of a failed refresh
+        self._batch.clear()  # discard leftovers from a failed refresh
         for _ in range(TRIES):
             self.incomplete.clear()
             tally = self.tally
             new += sum(self._refresh(store, origin) for origin in self._origins)
             self._add_batch()
-            if self.tally is tally:  # else the sum was started again, without earlier origins
+            if self.tally is tally:  # otherwise the sum was reset and is missing earlier origins
                 break
         return new
 
@@ -86,8 +85,10 @@ class Fold(Generic[T]):
         return new
 
     def _fold(self, store: ResultStore, origin: str, dots: DotSets) -> tuple[int, int]:
-        """Add new dots, and subtract retracted ones. Return the number of dots to fold, and of
-        those whose deltas were there."""
+        """Add new dots and subtract retracted ones.
+
+        Return how many deltas were needed and how many were found.
+        """
         added, subtracted = self._added[origin], self._subtracted[origin]
         fresh = bitmap.difference(bitmap.difference(dots.applied, added), dots.retracted)
         retracted = bitmap.difference(bitmap.intersection([dots.retracted, added]), subtracted)
@@ -112,7 +113,7 @@ class Fold(Generic[T]):
         self._batch.clear()
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
-        """Return True if the sum has all dots that the base contains, and none that it excludes."""
+        """Return True if the sum includes every dot in the base and none of the excluded dots."""
         added, subtracted = self._added[origin], self._subtracted[origin]
         inside = bitmap.difference(bitmap.bits_up_to(dots.through), dots.excluded)
         if any(bitmap.difference(inside, added)):
@@ -120,7 +121,7 @@ class Fold(Generic[T]):
         return not any(bitmap.intersection([bitmap.difference(added, subtracted), dots.excluded]))
 
     def _rebuild(self, store: ResultStore, origin: str) -> DotSets:
-        """Add the origin's base. If the sum has dots of the origin, start the sum again first."""
+        """Add an origin's base, first resetting the sum if it already includes that origin."""
         if any(self._added[origin]):
             self._begin()
         # The base may have changed after the dot sets were read, so read both together.
@@ -131,7 +132,7 @@ class Fold(Generic[T]):
         return dots
 
     def _add_base(self, store: ResultStore, origin: str) -> tuple[DotSets, bool]:
-        """Add the origin's base. Return its dot sets, and True if there is a base."""
+        """Add an origin's base to the sum. Return its dot sets and whether a base exists."""
         dots, base = store.base(origin)
         if base is not None:
             self.tally.add(base)
@@ -139,15 +140,17 @@ class Fold(Generic[T]):
 
 
 class View(Fold[Tally]):
-    """The merged counts of one job on one replica."""
+    """The merged counts for one job on one replica."""
 
     def __init__(self, origins: Sequence[str]) -> None:
         super().__init__(origins, kernel.new_tally)
 
 
 class WordsView(Fold[Lookup]):
-    """The counts of some words only. It reads just the parts of a base with these words, and so
-    does not verify the base's checksum."""
+    """The merged counts for a selection of words.
+
+    Only the relevant parts of each base are read, so base checksums are not verified.
+    """
 
     def __init__(self, origins: Sequence[str], words: Sequence[str]) -> None:
         super().__init__(origins, partial(Lookup, words))
@@ -159,5 +162,5 @@ class WordsView(Fold[Lookup]):
                 self.tally.add_parts(size, partial(store.base_part, origin))
                 if store.dot_sets(origin).base == dots.base:
                     return dots, True
-            self._begin()  # the base changed meanwhile, so the sum may have parts of two bases
+            self._begin()  # the base changed midway, so the sum may mix two bases
         return super()._add_base(store, origin)

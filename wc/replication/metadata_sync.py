@@ -1,4 +1,4 @@
-"""Synchronises a job's metadata between replicas: seals, manifests, dead splits."""
+"""Synchronize a job's seals, manifests and failed splits between replicas."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def sync_metadata(
     sources: list[Replica],
     targets: list[Replica],
 ) -> None:
-    """Copy the sources' latest metadata to all targets. Never raises for a lost replica."""
+    """Copy the newest metadata from the sources to the targets, skipping unreachable replicas."""
     statuses = replicas.ask_all(lambda replica: replica.job(job).status(origins), sources)
     for origin in origins:
         by_source = {name: status.origins[origin] for name, status in statuses.items()}
@@ -66,11 +66,9 @@ def _sync_manifest(
 def _sync_attempt(
     replicas: ReplicaSet, job: str, origin: str, attempts: dict[str, int], targets: list[Replica]
 ) -> None:
-    """Copy the latest attempt at the origin's dead splits. Deaths in earlier attempts do not
-    count."""
+    """Propagate the origin's latest retry number, which clears failures from earlier attempts."""
     if latest := max(attempts.values(), default=0):
-        # To all targets, because a worker of an earlier version does not record the attempt in
-        # which a split died.
+        # Update every target, because older workers do not record which attempt a split failed in.
         replicas.ask_all(lambda replica: replica.job(job).retry_dead(origin, latest), targets)
 
 

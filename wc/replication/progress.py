@@ -1,6 +1,6 @@
-"""The progress of a job on one origin, as one JSON object.
+"""Report a job's progress on one origin as a JSON object.
 
-Bytes are exact: each read adds the sizes of the newly applied splits.
+Byte counts are exact, because each read adds the actual sizes of the newly applied splits.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from wc.jobs.manifests.manifest import Manifest
 
 
 class ProgressReader:
-    """One origin's progress. ``read`` returns a JSON object:
+    """Track one origin's progress, excluding retracted files.
 
-    origin, phase (enqueueing, counting, converging, publishing), splits, applied, dead, bytes
-    (total), counted (bytes), inputs (of the applied splits). The figures exclude retracted files.
+    ``read`` returns a dict with the keys origin, phase (enqueueing, counting, converging or
+    publishing), splits, applied, dead, bytes (total size), counted (bytes counted so far) and
+    inputs (inputs counted so far).
     """
 
     def __init__(self, origin: str, manifest: Manifest) -> None:
@@ -27,23 +28,23 @@ class ProgressReader:
         for seq in manifest.retracted():
             bitmap.add(self._retracted, seq)
         self._applied = b""
-        #: Bytes and inputs of the splits that were applied at the last ``read``.
+        #: The number of bytes and inputs counted as of the last ``read``.
         self.counted = self.inputs = 0
-        #: The applied dots at the last ``read``, without those of retracted files.
+        #: The dots applied as of the last ``read``, excluding retracted files.
         self.applied = b""
 
     @property
     def size(self) -> dict[str, Any]:
-        """The fields that follow from the manifest: origin, splits and bytes."""
+        """The progress fields that come from the manifest: origin, splits and bytes."""
         manifest = self._manifest
         splits = manifest.total - len(manifest.retracted())
         return {"origin": self._origin, "splits": splits, "bytes": manifest.total_bytes}
 
     def read(self, store: ResultStore) -> dict[str, Any]:
-        """Return the progress on this replica. Raises Unavailable, Rejected."""
+        """Read the current progress from a replica. Raises Unavailable or Rejected."""
         status = store.status([self._origin]).origins[self._origin]
         dots = store.dot_sets(self._origin)
-        # A stream's dropped splits are retracted, but not in the manifest.
+        # Splits dropped by a stream are retracted on the replica but not in the manifest.
         applied = bitmap.difference(dots.applied, bitmap.union([self._retracted, dots.retracted]))
         self.applied = applied
         self._count(applied)

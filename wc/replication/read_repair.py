@@ -1,11 +1,12 @@
-"""Read repair: compares replicas, and copies only the dots that some of them lack.
+"""Read repair, which compares replicas and copies the splits that some of them are missing.
 
-It compares the bitmaps of the reachable replicas, fetches each missing delta once from a replica
-that has it, and applies the delta to all that lack it. So its cost depends on the difference, not
-on the job's size. A replica that lacks dots which the others have folded takes a whole base. First,
-replicas that have lost counts of their dots unapply these dots, so that they lack them. Repair
-writes by the same idempotent merges as commits, so it may run twice at once, be interrupted, or
-race with workers.
+Repair compares the bitmaps of all reachable replicas, fetches each missing delta once and applies
+it wherever it is needed. The cost therefore depends on how much the replicas differ, not on the
+size of the job. If the missing splits have already been compacted, the whole base is copied. Splits
+whose counts a replica has lost are first marked as missing there.
+
+Repair uses the same idempotent merges as commits, so it is safe to interrupt it or to run it
+concurrently with workers or another repair.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from wc.core.flow.delta_batches import BATCH_BYTES, batches
 from wc.core.flow.token_bucket import TokenBucket
 from wc.core.messages import plural
 from wc.crdt.dot_sets import DotSets
-from wc.replication.bases.damaged_counts import sound_base, sound_deltas
+from wc.replication.bases.damaged_counts import verified_base, verified_deltas
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.bases.delta_search import search_deltas
 from wc.replication.disputes import find_dispute
@@ -37,13 +38,16 @@ log = logging.getLogger(__name__)
 class Report:
     """The result of a repair.
 
-    ``reached`` has the names of the replicas that took part. ``compared`` is the number of dots,
-    and ``bytes`` the number of fetched bytes. ``missing`` and ``copied`` count a dot once for each
-    replica that lacked it, and separately as applied and as retracted. ``dropped`` is the number of
-    missing dots left for another repair by the rate limit. ``lost`` is the number of dots that a
-    replica had marked, and whose counts it had lost. ``disputed`` has the ORIGIN/seq of
-    disputed dots, and ``disputed_bases`` the origins of those inside bases
-    (wc/replication/disputes.py). ``received`` has the copied dots by replica.
+    - ``reached``: the names of the replicas that took part.
+    - ``compared``: the number of dots compared.
+    - ``missing``, ``copied``: the number of dots missing and copied, summed over all replicas. A
+      retraction counts separately from the dot itself.
+    - ``dropped``: the number of missing dots postponed because of the rate limit.
+    - ``bytes``: the number of bytes fetched.
+    - ``lost``: the number of dots that a replica had recorded but no longer had counts for.
+    - ``disputed``: the dots with conflicting counts, as ORIGIN/seq (see disputes.py).
+    - ``disputed_bases``: the origins whose bases contain conflicting counts.
+    - ``received``: the number of dots copied to each replica.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -63,11 +67,11 @@ class Report:
 
 
 class Repair:
-    """A repair of one job. ``sources`` and ``targets`` are names of replicas; None means all.
+    """A read repair of one job.
 
-    ``archive`` is this host's, if it has one: it has deltas that the replicas have folded.
-    ``bucket`` limits the rate of copying; None means no limit. Unless it ``copies``, missing dots
-    are left to a manual repair, and not reported.
+    ``sources`` and ``targets`` are replica names and default to all replicas. ``archive`` is this
+    host's archive of compacted deltas, if any, and ``bucket`` is an optional rate limiter. If
+    ``copies`` is False, missing dots are left for a manual repair and are not reported.
     """
 
     def __init__(
@@ -92,8 +96,7 @@ class Repair:
         self._copies = copies
 
     def run(self, *, check: bool = False) -> Report:
-        """Compare replicas, and copy missing dots unless ``check``. Never raises for a lost
-        replica."""
+        """Compare the reachable replicas and copy missing dots. With ``check``, only compare."""
         report = Report()
         self._find_lost(report, check)
         for origin in self._origins:
@@ -109,7 +112,7 @@ class Repair:
         return report
 
     def _find_lost(self, report: Report, check: bool) -> None:
-        """Unapply dots whose counts a target has lost; with ``check`` only report them."""
+        """Mark dots as missing on targets that lost their counts. With ``check``, only report."""
         targets = self._involved(self._targets)
         statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), targets)
         for name, status in statuses.items():
@@ -119,8 +122,10 @@ class Repair:
         report.missing += report.lost if check else 0
 
     def _recheck(self, origin: str, names: Iterable[str]) -> int:
-        """Compute P and digest anew from the counts of these replicas. Return the number of dots
-        that had lost theirs."""
+        """Rebuild the named replicas' dot sets and digests from their stored counts.
+
+        Return the number of dots whose counts were lost.
+        """
         replicas = self._involved(self._targets.intersection(names))
         lost = self._replicas.ask_all(lambda r: r.job(self._job).recheck(origin), replicas)
         for name, count in lost.items():
@@ -164,8 +169,10 @@ class Repair:
         )
 
     def _lacks(self, have: dict[str, DotSets], side: str) -> dict[str, set[int]]:
-        """Return the dots that each target lacks and some source has. ``side`` is "applied" or
-        "retracted"."""
+        """For each target, return the missing dots that a source can supply.
+
+        ``side`` selects the set to compare, either "applied" or "retracted".
+        """
         offered = bitmap.union([getattr(have[n], side) for n in have if n in self._sources])
         return {
             name: set(bitmap.members(bitmap.difference(offered, getattr(dots, side))))
@@ -173,7 +180,7 @@ class Repair:
             if name in self._targets
         }
 
-    # Dots that all sources have folded: copy a whole base.
+    # Dots that every source has compacted, which require copying the whole base.
 
     def _take_bases(self, origin: str, have: dict[str, DotSets], report: Report) -> bool:
         changed = False
@@ -189,7 +196,7 @@ class Repair:
             try:
                 gained = self._take_base(origin, name, source, have, report)
             except (Unavailable, Rejected):
-                continue  # a replica returned to a checkpoint, or has a larger base: next time
+                continue  # a replica rolled back or has a newer base, so retry next time
             report.add_copied({name: sum(seq <= gained for seq in lacks)})
             changed = changed or gained > 0
         return changed
@@ -197,12 +204,12 @@ class Repair:
     def _take_base(
         self, origin: str, name: str, source: str, have: dict[str, DotSets], report: Report
     ) -> int:
-        """Copy the base of ``source`` to ``name``. Return the base's last dot, 0 if not copied."""
+        """Copy the base from ``source`` to ``name``. Return its last dot, or 0 if not copied."""
         giver, taker = self._replicas.by_name[source], self._replicas.by_name[name]
-        dots, base = sound_base(giver.job(self._job), self._job, origin)
+        dots, base = verified_base(giver.job(self._job), self._job, origin)
         if base is None:
             return 0
-        # The new base may contain dots that only the taker has retracted: send their counts too.
+        # The base may include dots that only the target has retracted, so send their counts too.
         marks = bitmap.difference(
             bitmap.truncated(have[name].retracted, dots.through), dots.excluded
         )
@@ -213,7 +220,7 @@ class Repair:
         )
         return dots.through if done else 0
 
-    # Dots with a separate delta on some source.
+    # Dots whose deltas are still available on a source.
 
     def _copy_deltas(self, origin: str, have: dict[str, DotSets], report: Report) -> None:
         lacks = self._lacks(have, "applied")
@@ -238,7 +245,7 @@ class Repair:
         def fetch(batch: list[int]) -> list[bytes | None]:
             nonlocal done
             done += len(batch)
-            return sound_deltas(source.job(self._job), self._job, origin, batch)
+            return verified_deltas(source.job(self._job), self._job, origin, batch)
 
         try:
             for deltas in batches(seqs, fetch, self._allowed):
@@ -276,7 +283,8 @@ class Repair:
 
         targets = [self._replicas.by_name[name] for name in lacks]
         report.add_copied(self._replicas.ask_all(write, targets))
-        # Only two archives have a delta. Without it, take a base that excludes the dot.
+        # Each delta is only archived on two hosts. If we cannot find it, copy a base that already
+        # excludes the dot.
         for name, seqs in lacks.items():
             if needed := {s for s in seqs if s <= have[name].through and s not in deltas}:
                 self._take_base_without(needed, origin, name, have, report)
@@ -298,7 +306,7 @@ class Repair:
         return search_deltas(sources, self._job, origin, seqs, self._archive)
 
     def _allowed(self) -> int:
-        """Return the bytes that may be copied now; 0 if the rest must wait for another repair."""
+        """Return how many bytes can be copied now, or 0 if the rate limit has been reached."""
         return BATCH_BYTES if self._bucket is None else self._bucket.left()
 
     def _moved(self, count: int, report: Report) -> None:

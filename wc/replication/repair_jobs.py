@@ -1,4 +1,4 @@
-"""Read repair on demand: repairs all jobs, or one, until nothing more can be copied."""
+"""Run read repair on demand for one job or all jobs, until there is nothing left to copy."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from wc.replication.job_deletion import known_jobs
 from wc.replication.read_repair import Repair
 from wc.replication.side_by_side import SideBySide, quiet_statuses
 
-#: Maximum number of rounds for a job. While workers commit, each round finds new dots.
+#: The maximum number of rounds per job. A running job produces new differences in every round.
 ROUNDS = 5
-#: Maximum number of jobs whose replicas are shown before and after.
+#: The maximum number of jobs in the before-and-after comparison.
 SHOWN_JOBS = 3
 
 
@@ -33,10 +33,10 @@ def repair_jobs(
     check: bool = False,
     jobs: Path | None = None,
 ) -> RepairResult:
-    """Repair one job, or all jobs if ``job`` is "". With ``check`` nothing is copied.
+    """Repair one job, or all jobs if ``job`` is empty. With ``check``, only compare.
 
-    ``jobs`` is the folder with this host's job folders, whose archives may have deltas that no
-    replica has.
+    ``jobs`` is this host's jobs directory. Its archives may contain deltas that are no longer on
+    any replica.
     """
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)
@@ -112,7 +112,7 @@ def repair_jobs(
 def _specs(
     replicas: ReplicaSet, known: Mapping[str, list[JobSpec]], job: str, *, register: bool
 ) -> list[JobSpec]:
-    """Return the ``known`` jobs of all replicas. With ``register``, register them on each."""
+    """Return the specs that match ``job``, optionally registering them on every replica."""
     jobs: dict[str, JobSpec] = {}
     for specs in known.values():
         jobs |= {spec.name: spec for spec in specs if job in ("", spec.name)}
@@ -128,7 +128,7 @@ def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
 
 
 def _agree(statuses: Mapping[str, JobStatus], names: Collection[str]) -> bool:
-    """Return True if all these replicas answered, and have the same dots with their counts."""
+    """Return True if all the named replicas responded with identical, intact counts."""
     found = [status for name, status in statuses.items() if name in names]
     digests = {status.digest for status in found}
     return len(found) == len(names) and len(digests) == 1 and not any(s.lost for s in found)

@@ -1,12 +1,12 @@
-"""Statistics of a host's background repair, stored on its own replica for `status` and people.
+"""Background repair statistics, stored on each host's replica and shown by `fab status`.
 
-They are one JSON object in a field of a hash: {"at", "rounds", "compared", "missing", "copied",
-"dropped", "bytes", "seconds", "last"}. The counts are totals since the program's start, in dots and
-bytes; "seconds" is the total time of its rounds; "at" is the time of the last stored round, in
-seconds since 1970; "last" has the counts of that round.
+They are saved in a hash field as a JSON object with the keys "at", "rounds", "compared", "missing",
+"copied", "dropped", "bytes", "seconds" and "last". The dot counts, bytes and seconds are totals
+since the daemon started. "at" is the Unix timestamp of the last saved round, and "last" holds the
+figures for that round.
 
-Every write makes Redis save all data at its next checkpoint. So a round without missing dots is not
-stored at once, but counted with the next stored round.
+Any write causes Redis to save its entire dataset at the next checkpoint. To avoid this, rounds that
+find nothing missing are only included the next time the statistics are saved.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from typing import Any
 from wc.backends.redis.job_registry import JobRegistry
 from wc.replication.read_repair import Report
 
-#: Fields of a repair's report that are summed.
+#: The Report fields to accumulate.
 COUNTS = ("compared", "missing", "copied", "dropped", "bytes")
 
 
 class RepairStats:
-    """Adds up the rounds of ``host``, and stores the totals."""
+    """Running totals for a host's background repair rounds."""
 
     def __init__(self, host: str) -> None:
         self._host = host
@@ -33,8 +33,7 @@ class RepairStats:
         self._text = ""
 
     def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
-        """Add a round that took ``seconds``, from the reports of its repaired jobs. Return the
-        round's counts."""
+        """Add one round's reports and duration to the totals, and return that round's counts."""
         counts = {name: sum(getattr(report, name) for report in reports) for name in COUNTS}
         self._rounds += 1
         self._seconds += seconds
@@ -53,6 +52,5 @@ class RepairStats:
         return counts
 
     def write(self, registry: JobRegistry) -> None:
-        """Store the totals unless they are stored: a Redis that returned to an earlier checkpoint
-        has old ones."""
+        """Save the totals if the stored copy is out of date, for example after a rollback."""
         registry.store_repair_stats(self._host, self._text)

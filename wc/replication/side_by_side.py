@@ -1,4 +1,4 @@
-"""The replicas of one job side by side: splits, the count of one frequent word, and the digest."""
+"""Compare a job's replicas by number of splits, digest and the count of one frequent word."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView
 
-#: A word is not looked up in more bytes than these: a repair's cost should follow the difference.
-MOST_BYTES = 32 << 20
-#: Seconds to wait for a moment without a commit under way, and between two looks.
+#: Skip the word lookup above this size, so that the cost of a repair does not grow with the job.
+MAX_LOOKUP_BYTES = 32 << 20
+#: How long to wait for a gap between commits, and how often to poll, in seconds.
 QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
 
 
 def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
-    """Return the statuses of the replicas that answer. A commit reaches them one after the other,
-    so replicas of a running job that differ are asked again for a while."""
+    """Return the job's status on each reachable replica, ideally with no commit in flight.
+
+    A commit reaches the replicas at slightly different times. If they differ while the job is
+    running, poll briefly to give them a chance to agree.
+    """
     deadline = time.monotonic() + QUIET_SECONDS
     while True:
         found = replicas.ask_all(lambda replica: replica.job(spec.name).status(spec.origins))
@@ -35,7 +38,7 @@ def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
 
 
 class SideBySide:
-    """Reads a job's replicas, each time with the same word."""
+    """Take comparable snapshots of a job's replicas, using the same sample word each time."""
 
     def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
         self._replicas, self._spec = replicas, spec
@@ -45,9 +48,10 @@ class SideBySide:
         )
 
     def read(self, *, until_equal: bool = False) -> dict[str, Side]:
-        """Return the side of each replica that answers.
+        """Return a summary of each reachable replica.
 
-        It reads again for a while if a commit came between, or ``until_equal``.
+        Retry briefly if a commit arrives during the read, or if ``until_equal`` is set and the
+        replicas differ.
         """
         deadline, statuses = time.monotonic() + QUIET_SECONDS, self._statuses()
         while True:
@@ -82,16 +86,16 @@ class SideBySide:
                 return None
             if status.published == status.digest or not self._spec.has_deltas:
                 return store.published_counts([self._word])[1][0]
-            if sum(store.delta_bytes(self._spec.origins).values()) <= MOST_BYTES:
+            if sum(store.delta_bytes(self._spec.origins).values()) <= MAX_LOOKUP_BYTES:
                 self._views[replica].refresh(store)
                 return self._views[replica].tally.get(self._word)
         return None
 
     def _frequent_word(self, store: ResultStore) -> str | None:
-        """Return the first published word, or else the most frequent of an origin's first split."""
+        """Pick the top published word, falling back to the top word in a base or first split."""
         top, tally = store.published_top(1), kernel.new_tally()
         for origin in self._spec.origins:
-            if not top and store.base_bytes(origin) <= MOST_BYTES:
+            if not top and store.base_bytes(origin) <= MAX_LOOKUP_BYTES:
                 first = store.base(origin)[1] or store.deltas(origin, [1])[0]
                 tally.add(*filter(None, [first]))
                 top = tally.top(1)

@@ -1,1 +1,1 @@
-"""Decide where words, records and splits begin and end. Runs on hosts."""
+"""Find word, record and split boundaries in text. Runs on hosts."""

@@ -1,10 +1,10 @@
-"""Guessing the encoding of text that is not UTF-8, to name it in a message with the remedy."""
+"""Guess the encoding of non-UTF-8 text so that error messages can suggest a conversion."""
 
 from __future__ import annotations
 
 from importlib import import_module
 
-#: Encodings by Python's name, with the name for `iconv`; of equally likely ones the first counts.
+#: Maps Python codec names to `iconv` names. Earlier entries win ties.
 WIDE = {
     "utf_16_le": "UTF-16LE",
     "utf_16_be": "UTF-16BE",
@@ -27,11 +27,11 @@ NARROW = {
 
 
 def likely_encoding(content: bytes) -> str:
-    """Return the likely encoding of a text's bytes, by its name for `iconv`; "" if none fits."""
-    # UTF-16 has zero bytes in each blank and line end; by chance, any two bytes are a character.
+    """Return the `iconv` name of the most likely encoding, or an empty string if none fits."""
+    # Almost any data decodes as UTF-16, so require the zero bytes from its spaces and newlines.
     names = WIDE if 0 in content else NARROW
     order = [*names]
-    # The import takes longer than planning a small job.
+    # Import lazily, because this import takes longer than planning a small job.
     matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=order)
     likely = [
         (round(match.chaos, 1), -match.coherence, order.index(name))
@@ -43,8 +43,11 @@ def likely_encoding(content: bytes) -> str:
 
 
 def is_wide(content: bytes) -> bool:
-    """Return True if ``content`` is UTF-16 or UTF-32 without a byte order mark, and of a script
-    below U+2000: the higher byte of most units is a control character, the lower one seldom."""
+    """Return True if ``content`` looks like UTF-16 or UTF-32 without a byte order mark.
+
+    This only detects scripts below U+2000, where the high byte of most code units looks like a
+    control character and the low byte rarely does.
+    """
     if 0 not in content:
         return False
     even, odd = (_controls(content[first::2]) for first in (0, 1))
@@ -52,5 +55,5 @@ def is_wide(content: bytes) -> bool:
 
 
 def _controls(data: bytes) -> float:
-    """Return the share of bytes below the blank."""
+    """Return the fraction of bytes that are control characters (below 0x20)."""
     return 1 - len(data.translate(None, bytes(range(32)))) / max(1, len(data))

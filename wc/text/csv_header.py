@@ -1,11 +1,12 @@
-r"""The header of a CSV file of tweets: it shows how the file was saved, and which column is `text`.
+"""Detect the dialect and the `text` column of a CSV file of tweets from its header.
 
-The first line that is not blank decides, so all who read the file agree. It shows
-- the separator: a comma, `;`, a tab or `|`; a line like `sep=;` may precede the header;
-- the line end: LF, CRLF or CR; after CRLF, single lines may end in LF;
-- blanks behind each separator, which then belong to no field;
-- the column: the first one named `text`, else the only one with that name in another letter case,
-  or with blanks around it.
+Only the first non-blank line is used, so every reader reaches the same result. It determines:
+
+- The separator, which is a comma, `;`, a tab or `|`. A line like `sep=;` may precede the header.
+- The line ending, which is LF, CRLF or CR. A CRLF file may also contain lines that end in LF.
+- Whether separators are followed by padding spaces, which are then ignored.
+- The tweet column, which is the first one named `text`. Failing that, exactly one column must match
+  when case and surrounding spaces are ignored.
 """
 
 from __future__ import annotations
@@ -16,41 +17,42 @@ from typing import NamedTuple
 
 COLUMN = "text"
 SEPARATORS = ",;\t|"
-#: For each line end, its pattern and that of a bare field. "" is any: there, \r at the end of the
-#: text may be half of CRLF. Some programs write \r\r\n for CRLF.
+#: Maps each line ending to a pattern for it and a pattern for an unquoted field. The "" entry
+#: accepts any ending except a final \r, which could be the first half of a CRLF. Some programs
+#: write CRLF as \r\r\n.
 _LINE_ENDS = {
     "\n": (r"\n", r"[^{0}\n]*+"),
     "\r\n": (r"\r*+\n", r"[^{0}\r\n]*+(?>(?:\r++(?=[^\r\n])[^{0}\r\n]*+)*)"),
     "\r": (r"\r", r"[^{0}\r]*+"),
     "": (r"(?:\r*+\n|\r++(?=[^\n]))", r"[^{0}\r\n]*+"),
 }
-#: Number of lines that are searched for a header if the first line is none.
+#: How many lines to search for a header if the first line is not one.
 _SEARCHED = 50
 
 
 class BadRecord(ValueError):
-    """The CSV cannot be read as tweets; the message names the line, and says what to do."""
+    """The file cannot be parsed as a CSV of tweets. The message gives the line and the problem."""
 
 
 class Layout:
-    """Patterns for the records of all files with one separator and line end.
+    """Regular expressions for parsing CSV records with a given separator and line ending.
 
-    ``padded``: blanks behind a separator belong to no field. The patterns do not backtrack, so time
-    grows with a record's length only, whatever is in it. (?>(?:...)*) stands for (?:...)*+, which
-    Python 3.11.2 gets wrong if the group can fail in its middle.
+    If ``padded`` is True, spaces after a separator are ignored. The patterns never backtrack, so
+    matching takes linear time on any input. They use (?>(?:...)*) instead of (?:...)*+ to avoid a
+    Python 3.11.2 bug with groups that can fail partway through.
     """
 
     def __init__(self, separator: str, line_end: str, padded: bool = False) -> None:
         self.separator, self.line_end = separator, line_end
         self.newline = line_end[-1:]
-        """The character that each line end has."""
+        """The last character of every line ending."""
         end, bare = _LINE_ENDS[line_end]
         bare = bare.format(separator)
         blank = "".join({" ", "\t", "\n" if line_end == "\r" else " "} - {separator})
         self._end = end
         self._blank_lines = rf"(?>(?:[{blank}]*+{end})*)"
         self._next = re.escape(separator) + (" *+" if padded else "")
-        # A field has two parts: the text within its quotes, and that behind them or of a bare field
+        # Capture a field's quoted text and any unquoted text that follows. Either may be empty.
         self._parts = rf'(?:"([^"]*+(?:""[^"]*+)*+)"|(?!"))({bare})'
         self._field = rf'(?:"[^"]*+(?:""[^"]*+)*+"|(?!")){bare}'
         self._next_field = re.compile(f"{self._parts}(?:{self._next}|{end})")
@@ -58,18 +60,18 @@ class Layout:
         self.record = re.compile(
             f"{self._blank_lines}({self._field}(?:{self._next}{self._field})*{end})"
         )
-        """A record, or the header, with its line end, and the blank lines before it."""
+        """Matches a record or header, including its line ending and any preceding blank lines."""
 
     def fields(self, record: str) -> list[str]:
-        """Return the fields of a record with its line end."""
+        """Split a record into fields. The record must include its line ending."""
         parts = self._next_field.findall(record)
         return [within.replace('""', '"') + behind for within, behind in parts]
 
     def records(self, column: int, width: int) -> re.Pattern[str]:
-        """Return a pattern for a record of up to ``width`` fields, with the blank lines before it.
+        """Return a pattern that skips blank lines and matches a record of up to ``width`` fields.
 
-        Groups 1 and 2 are the parts of field number ``column``, if the record has it. Where no such
-        record begins, group 3 matches all remaining text.
+        Groups 1 and 2 capture the quoted and unquoted parts of the field at index ``column``, if
+        present. If no record matches, group 3 captures the rest of the text.
         """
         field, sign = self._field, self._next
         rest = f"(?:{sign}{field}){{0,{width - column - 1}}}"
@@ -79,8 +81,11 @@ class Layout:
 
 
 class Header(NamedTuple):
-    """``column``: the index of `text` among ``names``. ``size``: characters from the file's
-    beginning to the end of the header's line."""
+    """A parsed CSV header.
+
+    ``column`` is the index of the `text` column in ``names``. ``size`` is the number of characters
+    from the start of the file to the end of the header line.
+    """
 
     layout: Layout
     names: list[str]
@@ -93,9 +98,9 @@ _SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
 
 
 def find_header(text: str) -> Header | None:
-    """Return the header of a file that begins with ``text``; None if more text is needed.
+    """Parse the header from the start of a file, or return None if more text is needed.
 
-    Raises BadRecord if the first line has no column `text`, or several that may be meant.
+    Raises BadRecord if the `text` column is missing or ambiguous.
     """
     hint = _SEPARATOR_LINE.match(text)
     start, separators = (hint.end(), hint[1]) if hint else (0, SEPARATORS)
@@ -114,7 +119,7 @@ def find_header(text: str) -> Header | None:
 
 
 def find_plain_header(text: str) -> Header | None:
-    """Return what ``find_header`` does, by the first rules: commas, LF, and the name `text`."""
+    """Like ``find_header``, but require commas, LF and the exact name `text` (version 1 rules)."""
     plain = _layout(",", "\n")
     if not (line := plain.record.match(text)):
         return None
@@ -125,7 +130,7 @@ def find_plain_header(text: str) -> Header | None:
 
 
 def _read_line(text: str, start: int, separator: str, padded: bool = False) -> Header | None:
-    """Return the first line's fields as names, and the layout that it shows."""
+    """Parse the first line as a header and detect its layout, or return None if incomplete."""
     any_end = _layout(separator, "", padded)
     line = any_end.record.match(text, start)
     if line is None:
@@ -140,7 +145,7 @@ def _read_line(text: str, start: int, separator: str, padded: bool = False) -> H
 
 
 def _reason(text: str, start: int, similar: list[str]) -> str:
-    """Return why the first line that is not blank is no header, and what to do."""
+    """Explain why the first non-blank line is not a valid header and how to fix it."""
     lines = dict(enumerate(re.split(r"\r*\n|\r", text), 1))
     number = next(n for n, line in lines.items() if n > (start > 0) and line.strip(" \t"))
     line = lines[number]
@@ -169,5 +174,5 @@ def _reason(text: str, start: int, similar: list[str]) -> str:
 
 
 def names_in(line: str) -> list[str]:
-    """Return what may be a header's names, whatever separates them."""
+    """Split a line into candidate column names, using any supported separator."""
     return [name.strip(' "') for name in re.split(f"[{SEPARATORS}]", line)]

@@ -1,26 +1,27 @@
-"""The bytes of a split's words: a word belongs to the split in which it starts.
+"""Align splits with word boundaries, so that each word belongs to the split in which it starts.
 
-A split is a byte range [offset, offset + length) that was chosen without reading the file, so it
-may begin within a word or a character. Let B(x) be the first position at or after x that cuts
-neither. Then the region of a split is [B(offset), B(offset + length)). B never decreases, B(0) = 0
-and B(size) = size. So the regions of a file's splits cover the file without gap or overlap, and no
-word lies in two of them, even if the file is not UTF-8.
+A split is a byte range [offset, offset + length) chosen without reading the file, so it may start
+in the middle of a word or character. Let B(x) be the first position at or after x that is not
+inside either. The split then covers [B(offset), B(offset + length)). Since B is non-decreasing,
+B(0) = 0 and B(size) = size, these regions cover the file with no gaps or overlaps. No word spans
+two regions, even if the file is not valid UTF-8.
 
-Bytes are divided as by Python's decoder: into *units*, each a character or a maximal ill-formed
-part (one U+FFFD). A byte that is no continuation byte (80-BF) always begins a unit. Two things
-follow. The unit of a byte begins at most three bytes before it. And the bytes of a white-space
-character can be searched for without decoding: they are that character wherever they occur.
+Like Python's decoder, we divide bytes into *units*, each of which is a character or a maximal
+ill-formed sequence (one U+FFFD). Any byte other than a continuation byte (80-BF) starts a unit.
+This has two consequences. First, the unit containing a byte starts at most three bytes earlier.
+Second, whitespace can be found without decoding, because its byte sequences mean the same thing
+wherever they occur.
 """
 
 import re
 from collections.abc import Callable, Iterator
 
 ReadAt = Callable[[int, int], bytes]
-"""(offset, n) -> the n bytes there; fewer only at the end of the file."""
+"""A function that reads n bytes at an offset, returning fewer only at the end of the file."""
 
 BLOCK_BYTES = 64 * 1024
 
-# White space as str.split() defines it, in UTF-8; a test compares it with all code points.
+# The UTF-8 encodings of str.split()'s whitespace. A test checks this against every code point.
 _SPACE = re.compile(
     rb"[\x09-\x0d\x1c-\x20]"
     rb"|\xc2[\x85\xa0]"
@@ -28,9 +29,9 @@ _SPACE = re.compile(
     rb"|\xe2(?:\x80[\x80-\x8a\xa8\xa9\xaf]|\x81\x9f)"
     rb"|\xe3\x80\x80"
 )
-_SPACE_BYTES = 3  # the longest of them
+_SPACE_BYTES = 3  # the length of the longest whitespace character
 
-# A character or the maximal ill-formed part of one, from its first byte on (Unicode, table 3-7).
+# Matches one character or maximal ill-formed sequence (The Unicode Standard, table 3-7).
 _UNIT = re.compile(
     rb"[\xc2-\xdf][\x80-\xbf]?"
     rb"|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]?"
@@ -41,10 +42,10 @@ _UNIT_BYTES = 4
 
 
 def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
-    """Yield lower bounds of B(x), ascending; the last is B(x) itself.
+    """Find the first word boundary at or after byte `x` in a file of `size` bytes.
 
-    B(x) is the first position at or after byte x where the file of `size` bytes can be cut between
-    words. The lower bounds let a caller read a long word before its end is found.
+    Yield increasing lower bounds, ending with the boundary itself. This lets the caller start
+    reading a long word before its end has been found.
     """
     if x <= 0 or x >= size:
         yield 0 if x <= 0 else size
@@ -63,7 +64,7 @@ def _unit_boundary(data: bytes, x: int) -> int:
     for lead in range(x, max(x - _UNIT_BYTES, -1), -1):
         if not 0x80 <= data[lead] <= 0xBF:
             unit = _UNIT.match(data, lead)
-            # A unit that ends before x leaves continuation bytes that are units of their own.
+            # If the unit ends before x, each remaining continuation byte is a separate unit.
             return max(x, unit.end()) if unit and lead < x else x
     return x
 
@@ -73,9 +74,9 @@ def _ends_in_space(data: bytes) -> bool:
 
 
 def _find_whitespace(read_at: ReadAt, size: int, start: int) -> Iterator[int]:
-    """Yield positions up to which there is no white space from `start` on, ascending.
+    """Scan for whitespace from `start`, yielding the position reached after each block.
 
-    The last is the position of the first white space, or `size` if there is none.
+    The last value is the position of the first whitespace character, or `size` if there is none.
     """
     while start < size:
         block = read_at(start, BLOCK_BYTES)
@@ -85,6 +86,6 @@ def _find_whitespace(read_at: ReadAt, size: int, start: int) -> Iterator[int]:
             return
         if len(block) < _SPACE_BYTES or start + len(block) >= size:
             break
-        start += len(block) - (_SPACE_BYTES - 1)  # a space may lie across two blocks
+        start += len(block) - (_SPACE_BYTES - 1)  # a character may span two blocks
         yield start
     yield size

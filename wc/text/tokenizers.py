@@ -1,27 +1,26 @@
-"""The tokenizers: each defines what a word is, and is fed decoded text in pieces of any size.
+"""Tokenizers, which split decoded text into words and accept it in chunks of any size.
 
-whitespace  the words of `str.split()` on the whole text; the default
-letters     maximal runs of letters (`str.isalpha`), each lower-cased once it is complete
-tweets-csv  the words of a CSV file's `text` column (wc/text/tweets_csv.py)
+- whitespace (the default) splits the text like `str.split()`.
+- letters finds maximal runs of letters (`str.isalpha`) and lowercases each complete run.
+- tweets-csv splits the `text` column of a CSV file (wc/text/tweets_csv.py).
 
-A delta follows from its split's bytes, also if hosts of two versions share a job. So a tokenizer
-never changes: a job stores the number of its rules (wc/jobs/spec.py), and those of later numbers
-are tokenizers of their own.
+A split must produce the same counts on every host, even if the hosts run different releases, so an
+existing tokenizer can never change. Instead, new rules are added as numbered versions, and each job
+records the version it uses (wc/jobs/spec.py).
 
-whitespace-2  a byte order mark separates words, too, as it begins one of several joined files
-letters-2     accents and vowel signs that are characters of their own belong to the letter
-tweets-csv-2  the file may be saved in any form that its header shows (wc/text/csv_header.py)
+Version 2 normalizes words to NFC, so both ways of writing é count as the same word. In addition:
 
-All of these compose letters and accents (Unicode's NFC): both ways to write an é are one word.
+- whitespace-2 treats byte order marks as separators, because they appear in concatenated files.
+- letters-2 keeps combining accents and vowel signs with their letter.
+- tweets-csv-2 detects the CSV dialect from the header (wc/text/csv_header.py).
 
-Rules 1 and 2 follow the Unicode tables of the Python that runs them. whitespace-3, letters-3 and
-tweets-csv-3 are those of number 2 with Unicode 14.0 on every Python (wc/text/unicode_14.py): a
-later character is no letter and no accent.
+Versions 1 and 2 use the running Python's Unicode tables. Version 3 is the same as version 2, but is
+pinned to Unicode 14.0 (wc/text/unicode_14.py), so newer characters are never letters or accents.
 
-A word that is cut between pieces is kept as a list of fragments and joined once, so the time for a
-long word grows with its length, not with its square. No word may be longer than LONGEST_WORD
-(wc/text/word_limit.py). Newlines are not translated. A byte order mark is kept as a character,
-except by tweets-csv; readers remove the one at a file's start (wc/inputs/encodings.py).
+A word that spans chunks is collected as fragments and joined once, which avoids quadratic time.
+Words cannot be longer than LONGEST_WORD (wc/text/word_limit.py). Newlines are not translated. In
+version 1, only tweets-csv treats a byte order mark specially, although the file readers strip one
+from the start of each file (wc/inputs/encodings.py).
 """
 
 import re
@@ -45,21 +44,21 @@ class WordStream(Protocol):
     """A tokenizer's state while it reads one stream."""
 
     def feed(self, text: str) -> list[str]:
-        """Return the words that `text` completes, in order.
+        """Consume a chunk of text and return the words that are now complete, in order.
 
-        Raises WordTooLong. In a piece longer than LONGEST_WORD such a word may go unnoticed.
+        Raises WordTooLong, but may miss an oversized word that lies entirely within one chunk.
         """
 
     def finish(self) -> list[str]:
-        """Return the words that the end of the stream completes. Call it once, last."""
+        """Return any remaining words. Call this once, at the end of the stream."""
 
 
 @dataclass(frozen=True)
 class Tokenizer:
-    """A named way to cut text into words.
+    """A named method of splitting text into words.
 
-    `splittable`: its words contain no white space, and do not depend on the text before them, so a
-    file may be cut at white space and counted in several splits.
+    `splittable` is True if words never contain whitespace or depend on earlier text. A file can
+    then be divided at whitespace and counted as several splits.
     """
 
     name: str
@@ -68,10 +67,10 @@ class Tokenizer:
 
 
 class Whitespace(Generic[AnyStr]):
-    """`str.split()` over pieces; for bytes `bytes.split()`, which knows ASCII white space only."""
+    """An incremental `str.split()`. Given bytes, it only splits on ASCII whitespace."""
 
     def __init__(self) -> None:
-        self._fragments: list[AnyStr] = []  # parts of the word that the last piece cut
+        self._fragments: list[AnyStr] = []  # the unfinished word from earlier chunks
         self._size = 0  # bytes in `_fragments`
 
     def feed(self, text: AnyStr) -> list[AnyStr]:
@@ -83,9 +82,10 @@ class Whitespace(Generic[AnyStr]):
         return self._complete([], False, False)
 
     def _complete(self, runs: list[AnyStr], continues: bool, open_ended: bool) -> list[AnyStr]:
-        """Return the complete words of a piece whose words are `runs`; keep the one that it cuts.
+        """Join a chunk's `runs` to any unfinished word and return the completed words.
 
-        continues: the piece begins within a word; open_ended: it ends within one.
+        `continues` is True if the chunk starts mid-word. `open_ended` is True if it ends mid-word,
+        in which case the last run is held back.
         """
         if self._fragments:
             if continues:
@@ -106,21 +106,21 @@ class Whitespace(Generic[AnyStr]):
             raise WordTooLong
 
     def _word(self) -> AnyStr:
-        """Join the fragments of a word that is complete."""
+        """Join the buffered fragments into a word and clear the buffer."""
         word = self._fragments[0][:0].join(self._fragments)
         self._fragments, self._size = [], 0
         return word
 
 
 class _Letters(Whitespace[str]):
-    """Runs of letters, lower-cased only when they are complete.
+    """Split text into runs of letters and lowercase them.
 
-    `"İ".lower()` has a character that is no letter, and the lower case of a sigma depends on
-    whether it ends its word.
+    Only complete words are lowercased, because `"İ".lower()` contains a non-letter and the
+    lowercase form of sigma depends on whether it ends the word.
     """
 
-    _ascii = re.compile(r"[A-Za-z]+")  # three times as fast as the next one
-    # Letters, but also numbers that are no digits (Nl, No: roman numerals, fractions).
+    _ascii = re.compile(r"[A-Za-z]+")  # three times as fast as the pattern below
+    # This also matches non-digit numbers (Nl and No), such as Roman numerals and fractions.
     _letters_or_numbers = re.compile(r"[^\W\d_]+")
 
     def feed(self, text: str) -> list[str]:
@@ -148,10 +148,13 @@ class _Letters(Whitespace[str]):
 
 
 class _MarkedLetters(Whitespace[str]):
-    """Letters with the marks behind them, lower-cased as in `_Letters`. Joiners, which shape the
-    letters around them, belong to a word, too, but do not end it."""
+    """Like `_Letters`, but keep combining marks with the preceding letter.
 
-    # Letters, and all characters that are not ASCII.
+    Zero-width joiners affect the shape of nearby letters, so they are also kept, except at the end
+    of a word.
+    """
+
+    # Matches ASCII letters and any non-ASCII character.
     _candidates = re.compile(r"[A-Za-z\x80-\U0010ffff]+")
 
     def feed(self, text: str) -> list[str]:
@@ -168,7 +171,7 @@ class _MarkedLetters(Whitespace[str]):
     _lower = staticmethod(str.lower)
 
     def _finished(self, words: list[str]) -> list[str]:
-        """Drop marks that no letter precedes, such as those of an emoji."""
+        """Lowercase words and strip stray marks, such as those left over from an emoji."""
         for index, word in enumerate(words):
             if not word[0].isalpha():
                 begin = (at for at, character in enumerate(word) if character.isalpha())
@@ -177,22 +180,25 @@ class _MarkedLetters(Whitespace[str]):
 
 
 class _KnownLetters(_MarkedLetters):
-    """The letters and marks of Unicode 14.0 only."""
+    """Like `_MarkedLetters`, but only recognize the letters and marks in Unicode 14.0."""
 
     def feed(self, text: str) -> list[str]:
         return super().feed(text if text.isascii() else later_character().sub(" ", text))
 
     @staticmethod
     def _lower(word: str, /) -> str:
-        """A sigma is final if it ends a longer word. `str.lower` would ask for the case of its
-        neighbours, which Unicode has changed for some."""
+        """Lowercase a word, using final sigma only at the end of a multi-letter word.
+
+        `str.lower` decides this from the case properties of neighboring characters, which vary
+        between Unicode versions.
+        """
         if "\u03a3" in word:
             word = re.sub("(?<=.)\u03a3$", "\u03c2", word).replace("\u03a3", "\u03c3")
         return word.lower()
 
 
 class _Kept(dict[int, int]):
-    """For `str.translate`: letters, marks and joiners stay, all else becomes a blank."""
+    """A `str.translate` table that replaces all but letters, marks and joiners with spaces."""
 
     def __missing__(self, code: int) -> int:
         kept = category(chr(code))[0] in "LM" or chr(code) in JOINERS
@@ -214,16 +220,16 @@ class _Unmarked(Whitespace[str]):
 
 
 def compose(word: str, rules: int) -> str:
-    """Return a word in NFC, as the rules of that number count it."""
+    """Normalize a word as required by version ``rules`` of the tokenizers."""
     composed = word if rules == 1 else normalize("NFC", word)
-    if rules < 3 or composed == word:  # then each of its parts is in NFC, too
+    if rules < 3 or composed == word:  # every part of an NFC string is also in NFC
         return composed
     parts = enumerate(later_character().split(word))
     return "".join(part if index % 2 else normalize("NFC", part) for index, part in parts)
 
 
 class _Composed:
-    """The words of another tokenizer, in NFC."""
+    """Wrap another tokenizer and normalize its words to NFC."""
 
     def __init__(self, words: WordStream, rules: int = 2) -> None:
         self._words, self._rules = words, rules
@@ -255,7 +261,7 @@ TOKENIZERS = {
 
 
 def tokenizer(name: str) -> Tokenizer:
-    """Return the tokenizer of that name. Raises ValueError, which lists the known ones."""
+    """Look up a tokenizer by name, or raise a ValueError that lists the valid names."""
     if name not in TOKENIZERS:
         offered = [known for known in TOKENIZERS if not known[-1].isdigit()]
         raise ValueError(f"Unknown tokenizer {name!r}. Choose from {', '.join(offered)}.")
@@ -263,9 +269,10 @@ def tokenizer(name: str) -> Tokenizer:
 
 
 def words(pieces: Iterable[bytes], name: str, errors: str = "strict") -> Iterator[list[str]]:
-    """Yield the words in `pieces`, in order: for each piece a list of the words that it completes.
+    """Tokenize a byte stream, yielding a list of the completed words after each chunk.
 
-    Raises BadEncoding, WordTooLong, BadRecord (tweets-csv), ValueError for an unknown tokenizer.
+    Raises BadEncoding, WordTooLong or BadRecord for bad input, and ValueError for an unknown
+    tokenizer.
     """
     stream = tokenizer(name).start()
     for text in decode_stream(pieces, errors):

@@ -1,22 +1,22 @@
-r"""The `text` column of a CSV file of tweets, as pandas' C parser reads it.
+r"""Tokenize the `text` column of a CSV file of tweets, matching the pandas C parser.
 
-The words are those of `text.split(" ")` for each value of
-`pandas.read_csv(file, lineterminator="\n")["text"]`: two spaces in a row give the empty word,
-a newline or \r within a quoted field stays in its word, and a missing value is the word "nan".
-A value is missing if its field is, or if it is one of `MISSING`.
+This is equivalent to calling `text.split(" ")` on each value in `pandas.read_csv(file,
+lineterminator="\n")["text"]`. Two consecutive spaces produce an empty word, and a newline or \r
+inside a quoted field remains part of its word. A field that is absent or listed in `MISSING`
+becomes the word "nan".
 
 Like pandas:
-- A quote is special only as a field's first character, and until it is closed. Text between the
+- A quote only starts a quoted section if it is the first character of a field. Text between the
   closing quote and the delimiter is kept unchanged.
-- A line that is empty, or has only blanks and tabs, is no record.
+- Lines that are empty or contain only spaces and tabs are skipped.
 - A byte order mark before the header is dropped.
 
 Unlike pandas:
-- The header shows the separator and the line end (wc/text/csv_header.py). \r is an ordinary
-  character where it does not belong to a line end.
-- A column of only numbers or booleans is not converted and written back (`1.50` stays `1.50`).
-- A first record with more fields than the header is an error; pandas would take its first columns
-  as an index and shift the names.
+- The separator and line ending are detected from the header (wc/text/csv_header.py). \r is an
+  ordinary character unless it is part of a line ending.
+- Numeric and boolean columns are not reformatted, so `1.50` stays `1.50`.
+- It is an error for the first record to have more fields than the header. In that case, pandas
+  would use the leading columns as an index and shift the names.
 """
 
 import re
@@ -25,7 +25,7 @@ from collections.abc import Callable
 from wc.text.csv_header import COLUMN, BadRecord, Header, find_header
 from wc.text.word_limit import LONGEST_WORD, is_too_long
 
-#: Maximum number of characters of a record or of the header.
+#: The maximum length of a record or header, in characters.
 LONGEST_RECORD = 4 * LONGEST_WORD
 # The values that pandas reads as missing by default.
 MISSING = frozenset(
@@ -35,21 +35,21 @@ MISSING = frozenset(
 
 
 class Tweets:
-    """The state of reading one file: text is fed from the first character on, words come out."""
+    """An incremental tokenizer for one CSV file, which must be fed from the beginning."""
 
     def __init__(self, find: Callable[[str], Header | None] = find_header) -> None:
         self._find = find
-        self._rest: list[str] = []  # text that is not read yet; it begins with a record or blanks
+        self._rest: list[str] = []  # unparsed text, starting at a record or blank line
         self._size = 0  # characters in `_rest`
-        self._enough = 0  # size from which `_rest` is read again
-        self._first = True  # nothing was fed yet: a byte order mark may follow
-        self._line = 1  # the line at which `_rest` begins, counted from 1
-        self._record = 0  # number of records read; the header is record 1
+        self._enough = 0  # parse `_rest` again once it reaches this size
+        self._first = True  # no text has been fed yet, so a byte order mark may follow
+        self._line = 1  # the 1-based line number where `_rest` starts
+        self._record = 0  # number of records read, including the header
         self._header: Header | None = None
-        self._records = re.compile("")  # see Layout.records; valid if there is a header
+        self._records = re.compile("")  # set by Layout.records once the header is known
 
     def feed(self, text: str) -> list[str]:
-        """Return the words of the records that `text` completes. Raises BadRecord."""
+        """Consume text and return the words from any completed records. Raises BadRecord."""
         if self._first and text:
             self._first = False
             text = text.removeprefix("\ufeff")
@@ -58,9 +58,9 @@ class Tweets:
         return self._read() if self._size >= self._enough else []
 
     def finish(self) -> list[str]:
-        """Return the words of the remaining records. The last one needs no newline.
+        """Return the words from the remaining records, or raise BadRecord.
 
-        Raises BadRecord.
+        The last record does not need a trailing newline.
         """
         words = self._read()
         self._rest.append(self._header.layout.newline if self._header else "\n")
@@ -79,7 +79,7 @@ class Tweets:
         if self._header is None:
             self._header = self._find(text)
             if self._header is None:
-                self._require_end_soon()
+                self._check_record_length()
                 return []
             layout, names, column, size = self._header
             self._records = layout.records(column, len(names))
@@ -95,7 +95,7 @@ class Tweets:
         if record := layout.record.match(rest):
             fields, width = len(layout.fields(record[1])), len(self._header.names)
             raise BadRecord(f"{self._place()} has {fields} fields, but the header has {width}.")
-        self._require_end_soon()
+        self._check_record_length()
         values = [within.replace('""', '"') + behind for within, behind, _ in records]
         texts = ["nan" if value in MISSING else value for value in values]
         for number, value in enumerate(texts, self._record - len(texts) + 1):
@@ -105,7 +105,7 @@ class Tweets:
                 )
         return " ".join(texts).split(" ") if texts else []
 
-    def _require_end_soon(self) -> None:
+    def _check_record_length(self) -> None:
         """Raise BadRecord if the incomplete record is already too long."""
         if self._size > LONGEST_RECORD:
             raise BadRecord(
@@ -114,15 +114,15 @@ class Tweets:
             )
 
     def _keep(self, rest: str) -> None:
-        """Keep the text, and read it again when its size has doubled.
+        """Buffer unparsed text until it has doubled in size.
 
-        So the time for a long record in many pieces grows with its length, not with its square.
+        This avoids quadratic time when a long record arrives in many chunks.
         """
         self._rest = [rest]
         self._size, self._enough = len(rest), 2 * len(rest)
 
     def _place(self) -> str:
-        """Describe the first unread record: its number and its line."""
+        """Describe the position of the next record for use in an error message."""
         line = self._line
         if self._header:
             layout = self._header.layout

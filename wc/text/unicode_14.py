@@ -1,7 +1,8 @@
-"""The characters of Unicode 14.0, the version that Python 3.11 knows.
+"""The characters assigned in Unicode 14.0, the version that ships with Python 3.11.
 
-Each later Python knows more letters and accents. Tokenizers that look up no others find the same
-words with every Python. The list never changes: it has all code points whose category is not Cn.
+Newer Python releases recognize more letters and accents. Restricting a tokenizer to this list makes
+it produce the same words on every release. The list contains every code point outside category Cn
+and must never change.
 """
 
 import re
@@ -85,10 +86,10 @@ E0100-E01EF F0000-FFFFD 100000-10FFFD
 """
 
 
-@cache  # it takes milliseconds, which most commands need not spend
+@cache  # compiled lazily, because it takes milliseconds and most commands do not need it
 def later_character() -> re.Pattern[str]:
-    """Return the pattern of one character that Unicode 14.0 lacks, as a group."""
-    # `re` tries ranges beyond U+FFFF one by one, and emojis are among the last.
+    """Return a pattern that captures any one character not assigned in Unicode 14.0."""
+    # Reverse the ranges, because `re` tries those above U+FFFF in order and emoji are near the end.
     ranges = (codes.split("-") for codes in reversed(_CODES.split()))
     known = "".join("-".join(rf"\U{code:0>8}" for code in ends) for ends in ranges)
     return re.compile(f"([^{known}])")

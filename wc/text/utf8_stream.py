@@ -1,8 +1,8 @@
-"""Decoding UTF-8 piece by piece, with the same result as decoding all bytes at once.
+"""Decode UTF-8 incrementally, with the same result as decoding it all at once.
 
-Pieces may be cut within a character. With "strict", the first ill-formed byte ends the stream with
-an error that names its offset. "replace" gives one U+FFFD for every maximal ill-formed part, so the
-result does not depend on the cuts.
+Chunks may end in the middle of a character. In "strict" mode, the first invalid byte raises an
+error that includes its offset. In "replace" mode, each maximal ill-formed sequence becomes one
+U+FFFD, so the result does not depend on the chunk boundaries.
 """
 
 import codecs
@@ -13,7 +13,10 @@ ERRORS = ("strict", "replace")
 
 
 class BadEncoding(ValueError):
-    """The stream is not UTF-8 at byte `offset`, counted from 0; `reason` is Python's."""
+    """The stream contains invalid UTF-8.
+
+    `offset` is the zero-based byte position, and `reason` is the message from Python's decoder.
+    """
 
     def __init__(self, offset: int, reason: str) -> None:
         super().__init__(f"The input is not valid UTF-8 at byte {offset}: {reason}")
@@ -22,15 +25,15 @@ class BadEncoding(ValueError):
 
 
 def decode_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[str]:
-    """Yield the text of `pieces`, a str for each, and at last the text that the end completes.
+    """Yield the decoded text for each chunk, followed by any text left in the decoder.
 
-    Raises BadEncoding, or ValueError for unknown `errors`.
+    Raises BadEncoding for invalid input, or ValueError if `errors` is not recognized.
     """
     if errors not in ERRORS:
         raise ValueError(f"Unknown error handler {errors!r}. Use {' or '.join(ERRORS)}.")
     decoder = codecs.getincrementaldecoder("utf-8")(errors)
     read = 0  # bytes given to the decoder
-    pending = 0  # the last of them, which belong to an incomplete character
+    pending = 0  # trailing bytes that belong to an incomplete character
     try:
         for piece in pieces:
             yield decoder.decode(piece)
@@ -42,9 +45,9 @@ def decode_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[s
 
 
 def encoded_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[bytes]:
-    """Yield the text of `pieces` in UTF-8, cut as they are. Raises what `decode_stream` does."""
+    """Like `decode_stream`, but yield the validated chunks as UTF-8 bytes."""
     if errors != "strict":
         return (text.encode() for text in decode_stream(pieces, errors))
     pieces, checked = tee(pieces)
-    # zip() must allow different lengths: the decoder yields a last text after all pieces.
+    # The lengths differ because the decoder yields one extra item after the last chunk.
     return (piece for _, piece in zip(decode_stream(checked), pieces, strict=False))

@@ -1,10 +1,10 @@
 """The maximum length of a word.
 
-Redis refuses a value of more than 512 MB and a command of more than 1 GB. Words are published 250
-in a command, so words of up to 4 MiB always fit.
+Redis rejects values over 512 MB and commands over 1 GB. Words are published 250 per command, so
+words of up to 4 MiB always fit.
 """
 
-#: Maximum bytes of a word in UTF-8, before it is lower-cased; also in the compiled kernel.
+#: The maximum word length in UTF-8 bytes, before lowercasing. This must match the C kernel.
 LONGEST_WORD = 4 << 20
 
 
@@ -13,7 +13,7 @@ def is_too_long(word: str) -> bool:
 
 
 class WordTooLong(ValueError):
-    """A word has more than LONGEST_WORD bytes; usually the input is no text."""
+    """A word is longer than LONGEST_WORD bytes, which usually means the input is not text."""
 
     def __init__(self) -> None:
         super().__init__(f"The input contains a word longer than {LONGEST_WORD >> 20} MiB.")

@@ -1,1 +1,1 @@
-"""Export a replica to a state file, and merge such files. Runs on hosts."""
+"""Export replicas to state files and merge them back in. Runs on hosts."""

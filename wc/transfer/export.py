@@ -1,8 +1,9 @@
-"""Exporting one replica's jobs to a state file (wc/transfer/records.py).
+"""Export a replica's jobs to a state file (wc/transfer/records.py).
 
-The replica may be in use meanwhile: P and N only grow, so the file merely lacks what came later.
-Only a base and its description must belong together. If the base advances before all deltas above
-it were read, the newer base is written too: a reader merges both in order.
+The replica can stay in use during an export. Its sets of applied and retracted dots only grow, so
+at worst the file is missing the latest changes. Only a base and its metadata need to be read
+consistently. If compaction advances the base before all later deltas have been read, the new base
+is written as well, and readers merge the two in order.
 """
 
 from __future__ import annotations
@@ -35,16 +36,18 @@ from wc.transfer.records import (
 )
 from wc.transfer.state_file import StateError, Writer
 
-#: Maximum number of attempts to write an origin while its base advances.
+#: The maximum number of attempts to export an origin whose base keeps changing.
 TRIES = 10
 
 
 def export(replica: Replica, job: str, out: Path) -> dict[str, Any]:
-    """Write one job, or all jobs if ``job`` is "". ``out`` appears when it is whole, mode 0600.
+    """Export one job, or all jobs if ``job`` is empty.
 
-    Returns {"replica", "jobs", "dots", "bytes", "without_deltas"}: ``dots`` is the number in the
-    file, by themselves or in a base; ``without_deltas`` lists jobs that are left out, as they have
-    none. Raises StateError, Unavailable, Rejected.
+    ``out`` is created atomically with mode 0600. Return a dict with the keys "replica", "jobs",
+    "dots", "bytes" and "without_deltas". "dots" is the number of splits exported, including
+    compacted ones. "without_deltas" lists the jobs that were skipped because they store no deltas.
+
+    Raises StateError, Unavailable or Rejected.
     """
     matching = _specs(replica, job)
     specs = [spec for spec in matching if spec.has_deltas]
@@ -105,7 +108,7 @@ def _write(path: Path, replica: Replica, specs: Iterable[JobSpec]) -> int:
 
 
 class _Origin:
-    """Writes one origin of one job to the file."""
+    """The exporter for one origin's share of a job."""
 
     def __init__(self, writer: Writer, replica: Replica, job: str, origin: str) -> None:
         self._writer = writer
@@ -116,13 +119,13 @@ class _Origin:
         self._written = bytearray()  # dots that are in the file
 
     def write(self) -> int:
-        """Write the origin. Return the number of its dots in the file."""
+        """Write the origin's state and return the number of splits exported."""
         job, origin = self._job, self._origin
         self._write_metadata()
         for _ in range(TRIES):
             dots = self._store.dot_sets(origin)
-            # Write the counts of retracted dots first. The base may contain them, and a replica
-            # that has retracted such a dot needs its counts to take the base.
+            # Write the counts for retracted dots first. The base may include them, and a replica
+            # that has retracted one needs its counts before it can accept the base.
             self._write_dots(bitmap.intersection([dots.applied, dots.retracted]), retracted=True)
             if not self._write_base(dots):
                 continue
@@ -168,7 +171,7 @@ class _Origin:
         return True
 
     def _write_dots(self, bits: bytes, *, retracted: bool) -> None:
-        """Write those deltas of ``bits`` that the replica has and the file lacks."""
+        """Write the available deltas for the dots in ``bits``, skipping any already written."""
         seqs = list(bitmap.members(bitmap.difference(bits, self._written)))
 
         def fetch(batch: list[int]) -> list[bytes | None]:

@@ -1,8 +1,8 @@
-"""Merging a state file (wc/transfer/records.py) into replicas.
+"""Merge a state file (wc/transfer/records.py) into replicas.
 
-Each record is merged by the operations that workers and read repair use. So a file may be merged
-at any time, repeatedly, and into a replica that is in use. The replica gains what it lacked, and
-loses nothing.
+Records are merged with the same operations that workers and read repair use, so it is safe to merge
+a file at any time, more than once, or into a live replica. Merging only adds missing data and never
+discards anything.
 """
 
 from __future__ import annotations
@@ -41,14 +41,17 @@ RETRACT_DOTS = 500
 def merge_file(
     replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str, jobs: Path
 ) -> dict[str, Any]:
-    """Merge a file's jobs, or the job named ``job``, into the target replicas.
+    """Merge one job from a state file into the target replicas, or all jobs if ``job`` is empty.
 
-    ``jobs``: folder of this host's job folders, whose archives may have deltas that replicas lack.
+    ``jobs`` is this host's jobs directory, whose archives may contain deltas that the replicas
+    need.
 
-    Returns {"jobs", "targets": {replica: {"copied", "left", "digests": {job: digest}}}}. ``copied``
-    is the number of dots that were new to the replica, ``left`` of those that it still lacks; a dot
-    in both P and N counts twice. Raises StateError, for a damaged file before anything is merged;
-    Unavailable, Rejected.
+    Return {"jobs", "targets": {replica: {"copied", "left", "digests": {job: digest}}}}. "copied" is
+    the number of dots added to the replica, and "left" is the number still missing. A dot that is
+    both applied and retracted counts twice.
+
+    Raises StateError, Unavailable or Rejected. A corrupt file is rejected before anything is
+    merged.
     """
     unknown = [name for name in targets if name not in replicas.by_name]
     if unknown:
@@ -73,7 +76,7 @@ def merge_file(
 
 
 def _records(path: Path, job: str, seen: list[str]) -> Iterator[Record]:
-    """Yield the records of one job, or of all; add all jobs of the file to ``seen``."""
+    """Yield the records for ``job`` (or all jobs), appending every job name found to ``seen``."""
     for record in read(path):
         if isinstance(record, JobRecord):
             seen.append(record.job)
@@ -82,7 +85,7 @@ def _records(path: Path, job: str, seen: list[str]) -> Iterator[Record]:
 
 
 class _Merge:
-    """Merges records into one replica."""
+    """The state of a merge into one replica."""
 
     def __init__(self, replicas: ReplicaSet, target: Replica, jobs: Path) -> None:
         self._replicas = replicas
@@ -90,7 +93,7 @@ class _Merge:
         self._jobs = jobs
         self._specs: dict[str, JobSpec] = {}
         self.copied: Counter[str] = Counter()  # dots, by job
-        # P and N of the file, by (job, origin).
+        # The applied (P) and retracted (N) dots in the file, keyed by (job, origin).
         self._positive: dict[tuple[str, str], bytearray] = {}
         self._negative: dict[tuple[str, str], bytes] = {}
 
@@ -129,7 +132,7 @@ class _Merge:
         return {"copied": self.copied.total(), "left": left, "digests": digests}
 
     def _job(self, spec: JobSpec) -> None:
-        # Another job of the same name has different counts for the same dots.
+        # A different job with the same name would have different counts for the same dots.
         registered = self._target.registry.jobs()
         if any(other.name == spec.name and other != spec for other in registered):
             raise StateError(
@@ -150,7 +153,7 @@ class _Merge:
         self._target.registry.register([spec])
         store = self._target.job(spec.name)
         for origin, status in store.status(spec.origins).origins.items():
-            if status.lost:  # else these dots would not be taken from the file
+            if status.lost:  # otherwise the lost dots would be skipped as duplicates
                 store.recheck(origin)
         self._specs[spec.name] = spec
         self._positive |= {(spec.name, origin): bytearray() for origin in spec.origins}
@@ -165,7 +168,7 @@ class _Merge:
             bitmap.add(self._positive[record.job, origin], seq)
 
     def _base(self, record: Base) -> None:
-        """Take the base if it has dots that the replica lacks; else keep the replica's deltas."""
+        """Install the file's base, but only if it covers dots that the replica is missing."""
         job, origin, through = record.job, record.origin, record.through
         excluded = record.excluded
         in_file = bitmap.union([self._positive[job, origin], bitmap.bits_up_to(through)])
@@ -177,7 +180,7 @@ class _Merge:
         )
         if not lacks:
             return
-        # The base has the counts of dots that only this replica has retracted: find their deltas.
+        # Find the deltas for dots that the base includes but this replica has retracted.
         contained = bitmap.difference(bitmap.truncated(held.retracted, through), excluded)
         deltas = self._contents(job, origin, list(bitmap.members(contained)))
         try:
@@ -187,7 +190,7 @@ class _Merge:
         except Rejected as error:
             if "BEHIND" not in str(error):
                 raise
-            return  # reported as left; an archive on another host may have the deltas
+            return  # Reported under "left". Another host's archive may have the deltas.
         self.copied[job] += (lacks + retracts) if done else 0
 
     def _retracted_dots(self, record: RetractedDots) -> None:

@@ -1,8 +1,8 @@
-"""Records of a state file: parts of a replica's state, each of which can be merged by itself.
+"""The record types in a state file, each of which can be merged independently.
 
-They come in the order in which merging loses no counts. A record is a row of a table of the file
-(wc/transfer/state_file.py), except deltas, which come in batches. This module does not use Redis.
-docs/formats.md describes the tables.
+Records are ordered so that merging them never loses counts. Each one corresponds to a table row
+(wc/transfer/state_file.py), except for deltas, which are read in batches. This module does not use
+Redis. See docs/formats.md for the tables.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from wc.transfer import state_file
 from wc.transfer.state_file import Row, StateError, damaged
 
 #: Maximum number of bits in a Redis bitmap.
-MOST_DOTS = 2**32 - 1
+MAX_DOTS = 2**32 - 1
 
 
 class JobRecord(NamedTuple):
@@ -34,7 +34,7 @@ class JobRecord(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """A sealed revision of an origin's manifest: its numbers of splits and of retracted ones."""
+    """A completed revision of an origin's manifest, with its total and retracted split counts."""
 
     job: str
     origin: str
@@ -44,7 +44,7 @@ class Seal(NamedTuple):
 
 
 class ManifestCopy(NamedTuple):
-    """The copy of an origin's manifest, packed."""
+    """A packed copy of an origin's manifest."""
 
     job: str
     origin: str
@@ -57,8 +57,11 @@ class ManifestCopy(NamedTuple):
 
 
 class Base(NamedTuple):
-    """The sum of dots 1..through without the ``excluded`` ones (a bitmap); ``digest`` covers dots
-    1..through."""
+    """An origin's compacted counts.
+
+    This is the sum of dots 1..``through``, minus the dots in the ``excluded`` bitmap. ``digest``
+    covers the whole range.
+    """
 
     job: str
     origin: str
@@ -69,7 +72,7 @@ class Base(NamedTuple):
 
 
 class Dots(NamedTuple):
-    """Dots with their deltas; ``retracted``: they are also in N."""
+    """A batch of (seq, delta) pairs. ``retracted`` is True if these splits were retracted."""
 
     job: str
     origin: str
@@ -78,7 +81,7 @@ class Dots(NamedTuple):
 
 
 class RetractedDots(NamedTuple):
-    """All retracted dots of an origin, as a bitmap."""
+    """A bitmap of an origin's retracted splits."""
 
     job: str
     origin: str
@@ -86,7 +89,7 @@ class RetractedDots(NamedTuple):
 
 
 class DeadSplit(NamedTuple):
-    """A dead split, and its error as JSON."""
+    """A permanently failed split and its JSON-encoded error."""
 
     job: str
     origin: str
@@ -130,12 +133,12 @@ def write(writer: state_file.Writer, record: Record) -> None:
 
 
 def read(path: Path) -> Iterator[Record]:
-    """Yield the records of a file; dots come in batches of bounded size.
+    """Yield the records in a state file, grouping deltas into batches of limited size.
 
-    Raises StateError: before the first record if the file is damaged, later for a record that no
-    export writes. Raises OSError if the file cannot be read.
+    A corrupt file raises StateError before any record is yielded. An invalid record in an otherwise
+    intact file raises StateError when it is reached. Raises OSError if the file cannot be read.
     """
-    origins: dict[str, tuple[str, ...]] = {}  # of each job
+    origins: dict[str, tuple[str, ...]] = {}  # keyed by job name
     rows = (_checked(table, row, origins) for table, row in state_file.rows(path, TABLES))
     for (table, job, origin), group in groupby(rows, lambda item: (item[0], *item[1][:2])):
         if table in _KINDS:
@@ -160,7 +163,7 @@ def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, b
 
 
 def _checked(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> tuple[str, Row]:
-    """Return the row if it is valid, else raise StateError. Adds a job's origins to ``origins``."""
+    """Validate a row and return it, or raise StateError. Job rows also update ``origins``."""
     try:
         _check(table, row, origins)
     except SpecError as error:
@@ -183,8 +186,8 @@ def _check(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> None:
         raise StateError("The row refers to an unknown job or host.")
     minimum = 0 if table == "seals" else 1
     for number in rest:
-        if isinstance(number, int) and not minimum <= number <= MOST_DOTS:
-            raise StateError(f"Expected a number between {minimum} and {MOST_DOTS}, got {number}.")
+        if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
+            raise StateError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
     match table:
         case "manifests":
             manifest_file.unpack(rest[0])

@@ -1,9 +1,8 @@
-"""The state file: an SQLite database with a table for each kind of record.
+"""Read and write state files, which are SQLite databases with one table per record type.
 
-The reader does not trust it: it accepts only a database with exactly our tables, and reads one row
-at a time. The table ``sums`` has a count and a checksum of each other table. They are compared
-before the first row is yielded, so a damaged or truncated file is refused as a whole
-(docs/formats.md).
+The reader treats the file as untrusted. It requires an exact schema match and reads one row at a
+time. The ``sums`` table stores a row count and checksum for every other table. These are verified
+before any rows are yielded, so a corrupt or truncated file is rejected outright (docs/formats.md).
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ import xxhash
 
 from wc.core.redis_limits import LARGEST_VALUE
 
-#: Fields of the database's header: "FLST", and the format's version.
+#: The application ID and format version stored in the database header.
 APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
-#: Maximum size of a row, in bytes: a value, and a few small ones beside it.
-MOST_BYTES = LARGEST_VALUE + (64 << 20)
-#: Offset and text by which a tar is recognised: format 1 was one.
+#: The maximum row size in bytes, which allows for one large value and a few small ones.
+MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)
+#: The offset and magic bytes that identify a tar archive, as used by format 1.
 TAR_AT, TAR = 257, b"ustar"
 
 #: The columns of each table, as in CREATE TABLE.
@@ -32,16 +31,19 @@ Row = tuple[Any, ...]
 
 
 class StateError(ValueError):
-    """The file is damaged, of another format, or no state file; the message says what to do."""
+    """A state file is corrupt, unsupported or otherwise unusable. The message explains why."""
 
 
 class Writer:
-    """Writes rows to an empty file. Readers refuse it before ``finish``. Raises sqlite3.Error."""
+    """A writer for a new state file, which only becomes valid once ``finish`` is called.
+
+    Methods raise sqlite3.Error on failure.
+    """
 
     def __init__(self, path: Path, tables: Tables) -> None:
         self._sums = {table: _Sum() for table in tables}
         self._db = sqlite3.connect(path, isolation_level=None)
-        # No journal: the caller removes the file after an error, so nothing is rolled back.
+        # No journal is needed, because the caller deletes the file on error.
         for setting in ("journal_mode = OFF", "synchronous = OFF"):
             self._db.execute(f"PRAGMA {setting}")
         self._db.execute(f"PRAGMA application_id = {APPLICATION}")
@@ -65,9 +67,10 @@ class Writer:
 
 
 def rows(path: Path, tables: Tables) -> Iterator[tuple[str, Row]]:
-    """Yield (table, row) in the order of ``tables``, and within a table as written.
+    """Yield (table, row) pairs for each of ``tables``, with rows in insertion order.
 
-    Raises StateError, before the first row if the file is damaged; OSError.
+    Raises StateError before yielding anything if the file is corrupt, or OSError if it cannot be
+    read.
     """
     with path.open("rb") as file:
         if file.read(TAR_AT + len(TAR)).endswith(TAR):
@@ -75,7 +78,7 @@ def rows(path: Path, tables: Tables) -> Iterator[tuple[str, Row]]:
     uri = f"{path.absolute().as_uri()}?mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(uri, uri=True)) as db:
-            _require_whole(db, tables)
+            _validate(db, tables)
             for table in tables:
                 for row in _select(db, table):
                     yield table, row
@@ -89,9 +92,9 @@ def damaged(reason: str) -> StateError:
     )
 
 
-def _require_whole(db: sqlite3.Connection, tables: Tables) -> None:
+def _validate(db: sqlite3.Connection, tables: Tables) -> None:
     # SQLite recommends these settings for untrusted files.
-    db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MOST_BYTES)
+    db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_ROW_BYTES)
     for setting in ("trusted_schema = OFF", "cell_size_check = ON"):
         db.execute(f"PRAGMA {setting}")
     try:
@@ -136,7 +139,7 @@ def _other_format(version: object) -> str:
 
 
 class _Sum:
-    """The number of a table's rows, and XXH3 (128 bits) over their values."""
+    """A running row count and XXH3-128 checksum for one table."""
 
     def __init__(self, rows: Iterable[Row] = ()) -> None:
         self._count = 0

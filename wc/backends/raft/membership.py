@@ -7,7 +7,7 @@ from typing import Any
 import redis
 
 from wc.backends.raft.replica import RaftReplica
-from wc.backends.redis.replica import text_of
+from wc.backends.redis.replica import error_message
 from wc.core.config import Config, ConfigError
 
 
@@ -29,7 +29,7 @@ class Member:
         try:
             return self._state()[1]
         except (redis.RedisError, OSError) as error:
-            return text_of(error)
+            return error_message(error)
 
     def _state(self) -> tuple[str, str]:
         info: Any = self._own.info("raft")
@@ -49,7 +49,7 @@ class Member:
         try:
             return self._next_step()
         except (redis.RedisError, OSError) as error:
-            return text_of(error)
+            return error_message(error)
 
     def _next_step(self) -> str:
         state, missing = self._state()

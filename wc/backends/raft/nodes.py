@@ -99,7 +99,7 @@ class Nodes:
             try:
                 return work()
             except (redis.RedisError, OSError) as error:
-                if not is_elsewhere(error):
+                if not is_retryable(error):
                     raise
                 text = str(error) or type(error).__name__
             self.find_leader()
@@ -108,12 +108,12 @@ class Nodes:
     def find_leader(self, seconds: float = LEADER_SECONDS) -> None:
         """Poll the nodes until a leader is found, or raise ConnectionError after ``seconds``."""
         deadline = time.monotonic() + seconds
-        while not any(self._leads(address) for address in self._from_leader_on()):
+        while not any(self._leads(address) for address in self._leader_first()):
             if time.monotonic() > deadline:
                 raise redis.ConnectionError(self._why_no_leader())
             time.sleep(PAUSE_SECONDS)
 
-    def _from_leader_on(self) -> list[Place]:
+    def _leader_first(self) -> list[Place]:
         return sorted(self._names, key=lambda address: address != self._leader)
 
     def _leads(self, address: Place) -> bool:
@@ -126,7 +126,7 @@ class Nodes:
             self._probes[address].exists(keys.REGISTRY)
             ahead = self._clock_ahead(address)
         except (redis.RedisError, OSError) as error:
-            if is_elsewhere(error):
+            if is_retryable(error):
                 return False
             raise
         self._leader, self._ahead = address, ahead
@@ -182,7 +182,7 @@ def _members(info: dict[str, Any]) -> dict[Place, dict[str, Any]]:
     return {(row["addr"], row["port"]): row for row in rows}
 
 
-def is_elsewhere(error: Exception) -> bool:
+def is_retryable(error: Exception) -> bool:
     """Return True if the call might succeed on another node or after a delay."""
     if isinstance(error, (redis.ConnectionError, redis.TimeoutError, OSError)):
         # A wrong password is a ConnectionError too.

@@ -14,7 +14,7 @@ from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import functions, keys
 from wc.backends.redis.client import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.redis.job_registry import JobRegistry
-from wc.backends.redis.replica import ANSWER_SECONDS, Replica, options, text_of
+from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.work_queue import WorkQueue
 from wc.core.config import ReplicaAddress
 
@@ -115,7 +115,7 @@ class RaftReplica(Replica):
             try:
                 self.nodes.find_leader()
             except (redis.RedisError, OSError) as error:
-                self._breaker.failed(text_of(error))
+                self._breaker.failed(error_message(error))
 
     def server(self) -> dict[str, Any]:
         """Return the leader's INFO output, with the cluster state added under "raft".
@@ -136,7 +136,7 @@ class RaftReplica(Replica):
         try:
             self.nodes.find_leader(0)
         except (redis.RedisError, OSError) as error:
-            return text_of(error)
+            return error_message(error)
         return super().write_error()
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:

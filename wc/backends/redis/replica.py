@@ -209,8 +209,8 @@ class Replica:
         try:
             self._timed(self._watched.ping)
         except _NO_ANSWER as error:
-            self.errors.add(error, text_of(error))
-            self._breaker.failed(text_of(error))
+            self.errors.add(error, error_message(error))
+            self._breaker.failed(error_message(error))
         except redis.RedisError:
             return  # It responded. The next write will show whether it accepts writes.
 
@@ -229,7 +229,7 @@ class Replica:
         try:
             self._timed(lambda: self.client.unguarded.fcall("wc_drop", len(names), *names))
         except (redis.RedisError, OSError) as error:
-            return "" if functions.is_missing(error) else text_of(error)
+            return "" if functions.is_missing(error) else error_message(error)
         return ""
 
     def _timed(self, call: Callable[[], object]) -> None:
@@ -243,11 +243,11 @@ class Replica:
         try:
             return self._with_library(round_trip)
         except _NO_ANSWER as error:
-            self.errors.add(error, text_of(error))
-            self._breaker.failed(text_of(error))
-            raise Unavailable(self.name, text_of(error)) from error
+            self.errors.add(error, error_message(error))
+            self._breaker.failed(error_message(error))
+            raise Unavailable(self.name, error_message(error)) from error
         except redis.RedisError as error:
-            self._refusal, self._refused_at = text_of(error), time.monotonic()
+            self._refusal, self._refused_at = error_message(error), time.monotonic()
             self.errors.add(error, self._refusal)
             if reason := self.write_error():
                 self._breaker.failed(reason)
@@ -265,7 +265,7 @@ class Replica:
             return round_trip()
 
 
-def text_of(error: Exception) -> str:
+def error_message(error: Exception) -> str:
     """Return a human-readable error message, including the server's error code if there is one."""
     text = str(error).rpartition(" of pipeline caused error: ")[2] or type(error).__name__
     text = _IN_FUNCTION.sub(r" (in \1)", text)

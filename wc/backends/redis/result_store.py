@@ -223,7 +223,7 @@ class ResultStore:
         self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
 
     def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
-        """Store a copy of the origin's manifest, unless this or a later revision is stored."""
+        """Store a copy of the origin's manifest, unless the stored copy is at least as new."""
         self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
 
     def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
@@ -251,12 +251,12 @@ class ResultStore:
         self._redis.hset(self.keys.windows, number, window)
 
     def windows(self) -> dict[int, Any]:
-        """Return the stored windows, by number."""
+        """Return the stored windows, keyed by window number."""
         raw = self._redis.hgetall(self.keys.windows)
         return {int(number): json.loads(window) for number, window in raw.items()}
 
     def window_numbers(self) -> set[int]:
-        """Return the numbers of the stored windows."""
+        """Return the set of window numbers that have been stored."""
         return set(map(int, self._redis.hkeys(self.keys.windows)))
 
     def packed_windows(self, numbers: Sequence[int]) -> list[bytes | None]:

@@ -18,21 +18,21 @@ from pathlib import Path
 BLOCK_BYTES = 1 << 16
 
 
-def mend(folder: Path) -> None:
+def repair_files(folder: Path) -> None:
     """Repair the data directory of a stopped Redis server.
 
     Errors are printed rather than raised, because Redis may be able to start anyway.
     """
     try:
         for path in folder.glob("appendonlydir/*.incr.aof"):
-            _cut_zeros(path)
+            _strip_trailing_zeros(path)
         for path in folder.glob("temp-*"):
             path.unlink(missing_ok=True)
     except OSError as error:
         print(error, flush=True)
 
 
-def _cut_zeros(path: Path) -> None:
+def _strip_trailing_zeros(path: Path) -> None:
     """Strip trailing zeros from a file. This is safe because every command ends in a newline."""
     with path.open("rb") as file:
         size = end = begin = file.seek(0, os.SEEK_END)
@@ -46,5 +46,5 @@ def _cut_zeros(path: Path) -> None:
 
 if __name__ == "__main__":
     data, *command = sys.argv[1:]
-    mend(Path(data))
+    repair_files(Path(data))
     os.execvp(command[0], command)  # noqa: S606 - no shell

@@ -26,31 +26,31 @@ from wc.core import host_program
 from wc.core.config import ReplicaAddress
 
 #: The event that Sentinel emits when it finds no eligible replica.
-NOBODY = "-failover-abort-no-good-slave"
+NO_CANDIDATE_EVENT = "-failover-abort-no-good-slave"
 #: How long to wait for the primary to come back, in multiples of ``down_after``.
-RETURN = 5.0
+GRACE_FACTOR = 5.0
 
 
 def script(config: Path) -> str:
     """Return a Sentinel notification script that runs this module if no replica is eligible."""
     isolated = ["-I"] if sys.flags.isolated else []
     command = [sys.executable, *isolated, "-m", __name__, "--config", str(config.absolute())]
-    return f'#!/bin/sh\n[ "$1" != {NOBODY} ] || exec {shlex.join(command)}\n'
+    return f'#!/bin/sh\n[ "$1" != {NO_CANDIDATE_EVENT} ] || exec {shlex.join(command)}\n'
 
 
 def readmit(setup: Setup, secret: str) -> None:
     """Make disconnected replicas eligible for failover if the primary has been down too long."""
     states = sentinels.states(setup.sentinels, setup.service, USER, secret)
     away = max((int(state.get("s-down-time", 0)) for state in states.values()), default=0) / 1000
-    if away < (patience := RETURN * setup.down_after):
+    if away < (patience := GRACE_FACTOR * setup.down_after):
         say(f"no replica is eligible for failover, giving the primary {patience:g} s to come back")
         return
     for server in setup.servers:
-        if _follow_anew(server, secret):
+        if _reset_link(server, secret):
             say(f"{server.name} is eligible for failover again (primary down for {away:.0f} s)")
 
 
-def _follow_anew(server: ReplicaAddress, secret: str) -> bool:
+def _reset_link(server: ReplicaAddress, secret: str) -> bool:
     """Point a disconnected replica at its primary again, and return True if it was reset."""
     connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
     with redis.Redis(server.host, server.port, **connection_options) as client:

@@ -25,7 +25,7 @@ from typing import Any
 import redis
 
 from wc.backends.redis.replica import options
-from wc.backends.redis.start import mend
+from wc.backends.redis.start import repair_files
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.setup import USER, Setup, say
 from wc.core import host_program
@@ -36,13 +36,13 @@ from wc.core.files import atomic_file
 POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
 #: How long a former primary that still has data waits for a failover before resuming its role, in
 #: multiples of ``down_after``.
-PATIENCE = 7.5
+FAILOVER_WAIT_FACTOR = 7.5
 #: An append-only file up to this size is considered to hold no keys or functions.
 EMPTY_BYTES = 1024
 #: The name of Sentinel's notification script in the ``work`` directory (see candidates.py).
 EVENTS = "on-event"
 #: The directives that Sentinel uses to save its state in its configuration file.
-LEARNED = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
+STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
 
 
 def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) -> str:
@@ -65,7 +65,7 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
         place = " ".join(values[1:3])
         if key == "monitor":
             primary = servers.get(place, primary)
-        elif key in LEARNED and (key != "known-sentinel" or place in others):
+        elif key in STATE_DIRECTIVES and (key != "known-sentinel" or place in others):
             learned.append(line)
     service = setup.service
     monitor = f"sentinel monitor {service} {primary.host} {primary.port} {setup.quorum}"
@@ -109,7 +109,7 @@ def choose_primary(setup: Setup, secret: str) -> ReplicaAddress | None:
     Return the server to replicate from, or None if this server should be the primary.
     """
     has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
-    patience = PATIENCE * setup.down_after
+    patience = FAILOVER_WAIT_FACTOR * setup.down_after
     began = time.monotonic()
     speak_at = began
     while True:
@@ -123,11 +123,11 @@ def choose_primary(setup: Setup, secret: str) -> ReplicaAddress | None:
             return primary
         if time.monotonic() >= speak_at:
             speak_at = time.monotonic() + MESSAGE_SECONDS
-            say(_awaited(patience if has_data else None, keys, [s.name for s in others]))
+            say(_waiting_message(patience if has_data else None, keys, [s.name for s in others]))
         time.sleep(POLL_SECONDS)
 
 
-def _awaited(patience: float | None, keys: dict[str, int], others: list[str]) -> str:
+def _waiting_message(patience: float | None, keys: dict[str, int], others: list[str]) -> str:
     """Return a log message that explains what the server is waiting for.
 
     ``patience`` is the maximum wait in seconds, or None if the server has no data.
@@ -187,7 +187,7 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     path = setup.work / f"{program}.conf"
     provisioned = (setup.etc / path.name).read_text()
     if program == "redis":
-        mend(setup.data)
+        repair_files(setup.data)
         primary = choose_primary(setup, secret)
         role = "the primary" if primary is None else f"a replica of {primary.name}"
         say(f"starting as {role}")

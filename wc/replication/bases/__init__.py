@@ -1,1 +1,1 @@
-"""Compact deltas into bases, and archive the deltas that were folded. Runs on hosts."""
+"""Compact per-split counts into summed bases and archive the originals. Runs on hosts."""

@@ -1,11 +1,11 @@
-"""Compaction: folds the dots that every replica has into a base, one sum for each origin.
+"""Compact fully replicated deltas into a single sum per origin, called the base.
 
-So a replica's memory follows the vocabulary, not the number of splits. The bases of two replicas
-may cover different dots; this changes no value and no digest.
+This makes a replica's memory use depend on the vocabulary size rather than the number of splits.
+Replicas can compact up to different points without affecting counts or digests.
 
-Here one driver folds all origins of its own replica, and archives all their deltas. A stream needs
-that, because any driver may have to sum up its windows. The drivers of other jobs share the work
-(wc/replication/bases/shared_compaction.py).
+In this module, each driver compacts and archives every origin on its own replica. Streams require
+this because any driver may need to compute window totals. For other jobs, the drivers share the
+work (see shared_compaction.py).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from wc.replication.bases.damaged_counts import remove_damaged
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.bases.next_base import BaseChanged, NextBase, archive_covered
 
-#: The delta of a split without words, and the maximum number of dropped splits that get it at once.
+#: The placeholder delta for dropped splits, and the maximum number of them to fill in at once.
 EMPTY_DELTA, MAX_DROPPED = pack({}), 2000
 
 
@@ -36,11 +36,12 @@ def compact(
     *,
     drops_when_full: bool = False,
 ) -> int | None:
-    """Fold the dots that all replicas have into the bases of ``own``. Return their number.
+    """Compact fully replicated splits on replica ``own``, and return how many were compacted.
 
-    Return None, and stop, if a replica does not answer: it may still need the deltas.
-    ``drops_when_full`` is True for a job that may drop splits before they are counted. Raises
-    Unavailable, BaseTooLarge, sqlite3.Error, OSError, DeltaError.
+    Stop and return None if any replica is unreachable, because it may still need the deltas. Set
+    ``drops_when_full`` if the job can drop splits without counting them.
+
+    Raises Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
     folded = 0
     for origin in origins:
@@ -51,7 +52,7 @@ def compact(
         except DeltaError:
             if not remove_damaged(own.job(job), job, [origin]):
                 raise
-            count = 0  # a later compaction folds them, when they are repaired
+            count = 0  # they will be compacted once they have been repaired
         if count is None:
             return None
         folded += count
@@ -59,8 +60,10 @@ def compact(
 
 
 def _apply_dropped(replicas: ReplicaSet, job: str, origin: str) -> None:
-    """Apply an empty delta for each dropped split, because a base ends before the first dot that is
-    not applied. Only for dots that all replicas have retracted: no worker will count them."""
+    """Apply an empty delta for each dropped split, because compaction cannot skip over gaps.
+
+    This only affects splits that every replica has retracted, which no worker will count.
+    """
     answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
     if len(answers) < len(replicas.all):
         return
@@ -82,7 +85,7 @@ def _compact(
     through, excluded = foldable(answers.values())
     dots = answers[own.name]
     if through < dots.through or any(bitmap.difference(dots.excluded, excluded)):
-        return 0  # a replica returned to a checkpoint, and is being repaired
+        return 0  # a replica rolled back to a checkpoint and is being repaired
     store = own.job(job)
     stored = store.delta_seqs(origin)
     archive_covered(store, origin, dots.through, archive)

@@ -1,7 +1,8 @@
-"""Removes counts with a wrong checksum from a replica.
+"""Remove counts that fail their checksum from a replica.
 
-The replica then lacks their dots. Repair copies these from another replica, or their splits are
-counted again. Deltas of another version stay: only their input could replace them.
+The affected splits then show up as missing, so they are either copied from another replica or
+recounted. Deltas in another format version are kept, because they could only be rebuilt from the
+original input.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ log = logging.getLogger(__name__)
 
 
 def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
-    """Verify all counts of a job on one replica, and remove damaged ones. Return the number of dots
-    that leave the replica. Raises Unavailable."""
+    """Verify a job's counts on one replica and remove any that are corrupt.
+
+    Return the number of splits removed. Raises Unavailable if the replica is down.
+    """
     lost = 0
     for origin in origins:
         dots, base = store.base(origin)
@@ -35,11 +38,10 @@ def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
     return lost
 
 
-def sound_deltas(
+def verified_deltas(
     store: ResultStore, job: str, origin: str, seqs: Sequence[int]
 ) -> list[bytes | None]:
-    """Return the deltas that ``store.stored_deltas`` does, without damaged ones, which are removed
-    from the replica."""
+    """Fetch stored deltas, deleting any corrupt ones and returning None in their place."""
     deltas = store.stored_deltas(origin, seqs)
     found = zip(seqs, deltas, strict=True)
     if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
@@ -47,8 +49,8 @@ def sound_deltas(
     return [None if seq in damaged else d for seq, d in zip(seqs, deltas, strict=True)]
 
 
-def sound_base(store: ResultStore, job: str, origin: str) -> tuple[DotSets, bytes | None]:
-    """Return what ``store.base`` does; without the base if it is damaged, and removed."""
+def verified_base(store: ResultStore, job: str, origin: str) -> tuple[DotSets, bytes | None]:
+    """Fetch an origin's dot sets and base. A corrupt base is deleted and returned as None."""
     dots, base = store.base(origin)
     if base is not None and is_damaged(base):
         _remove(store, job, origin, base=True)

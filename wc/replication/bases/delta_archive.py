@@ -1,8 +1,8 @@
-"""The archive: deltas that were folded into a base, on a host's disk.
+"""An on-disk archive of the deltas that have been compacted into a base.
 
-Drivers write each delta here before the replicas remove it. A later retraction, or the repair of a
-replica that cannot take a base, then works without the input files. Each job has one SQLite
-database: durable after each transaction, indexed by dot, and consistent after a crash.
+Drivers archive each delta before the replicas delete it. This makes it possible to retract a split
+later, or to repair a replica that cannot accept a base, without the input files. Each job has its
+own SQLite database, which provides durable transactions, indexed lookups and crash recovery.
 """
 
 from __future__ import annotations
@@ -16,22 +16,25 @@ from pathlib import Path
 from wc.counts.compressed import expand, is_damaged
 
 NAME = "archive.sqlite"
-#: Seconds to wait while another process writes.
+#: How many seconds to wait for another process to finish writing.
 BUSY_SECONDS = 30.0
 #: Deltas per query, to limit memory. SQLite itself allows more variables.
 BATCH_ROWS = 500
-#: Size of the pages of a new archive. SQLite writes each with a call of its own.
+#: The page size for new archives. SQLite makes one system call per page written.
 PAGE_BYTES = 16384
 
 
 class Archive:
-    """One job's archive. Its methods raise sqlite3.Error, and OSError for a missing folder."""
+    """The delta archive for one job.
+
+    Methods raise sqlite3.Error on database errors, or OSError if the job directory is missing.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / NAME
 
     def add(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> None:
-        """Store these deltas durably, in the form that they have, without damaged ones."""
+        """Durably store deltas in their current encoding, skipping any that are corrupt."""
         if not self._path.parent.is_dir():
             raise FileNotFoundError(f"The job directory {self._path.parent} does not exist.")
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:
@@ -44,18 +47,18 @@ class Archive:
             )
             rows = ((origin, seq, delta) for seq, delta in deltas if not is_damaged(delta))
             db.executemany("INSERT OR REPLACE INTO dots VALUES (?, ?, ?)", rows)
-        # Nobody reads it soon, so the next batch may use the same pages of the cache.
+        # The data will not be read soon, so free the page cache for the next batch.
         with self._path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def get(self, origin: str, seqs: Sequence[int]) -> dict[int, bytes]:
-        """Return the archived deltas of these dots, by seq."""
+        """Look up archived deltas and return them keyed by sequence number."""
         if not self._path.exists():
             return {}
         deltas: dict[int, bytes] = {}
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db:
             if not db.execute("SELECT 1 FROM sqlite_master").fetchone():
-                return {}  # the first ``add`` met a power cut or a full disk
+                return {}  # the first ``add`` was interrupted by a power cut or a full disk
             for start in range(0, len(seqs), BATCH_ROWS):
                 batch = seqs[start : start + BATCH_ROWS]
                 marks = ",".join("?" * len(batch))

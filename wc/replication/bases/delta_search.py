@@ -1,4 +1,4 @@
-"""Searches for deltas in the host's archive and on the replicas."""
+"""Search for deltas in the host's archive and on the replicas."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from wc.replication.bases.delta_archive import Archive
 def search_deltas(
     replicas: Iterable[Replica], job: str, origin: str, seqs: list[int], archive: Archive | None
 ) -> dict[int, bytes]:
-    """Return the deltas that the archive or a replica has, by seq. Never raises for a lost
-    replica."""
+    """Look up deltas in the archive and then on the replicas, skipping unreachable ones.
+
+    Return the deltas that were found, keyed by sequence number.
+    """
     deltas = archive.get(origin, seqs) if archive is not None and seqs else {}
     for replica in replicas:
         if missing := [seq for seq in seqs if seq not in deltas]:
@@ -28,8 +30,11 @@ def search_deltas(
 def lacking_deltas(
     replicas: ReplicaSet, job: str, origin: str, seqs: list[int], archive: Archive
 ) -> list[int]:
-    """Return those of these dots that this host cannot retract: they are inside a replica's base,
-    and neither a replica nor this host's archive has their deltas."""
+    """Return the splits that this host cannot retract because their deltas are unavailable.
+
+    These splits have been compacted, and their deltas are neither on a replica nor in this host's
+    archive.
+    """
     answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
     through = max((dots.through for dots in answers.values()), default=0)
     inside = [seq for seq in seqs if seq <= through]

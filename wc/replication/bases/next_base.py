@@ -1,4 +1,4 @@
-"""The sum that becomes an origin's next base: its present base, and the deltas that follow."""
+"""Build an origin's next base by adding newer deltas to its current one."""
 
 from __future__ import annotations
 
@@ -14,17 +14,22 @@ from wc.replication.bases.delta_archive import Archive
 
 
 class BaseChanged(Exception):
-    """The replica changed during the fold: it returned to a checkpoint, or another process has
-    compacted it. A later compaction tries again."""
+    """The replica changed during compaction, which must be retried later.
+
+    Either it rolled back to a checkpoint, or another process compacted it first.
+    """
 
 
 class BaseTooLarge(Exception):
-    """Redis cannot store the base. The deltas stay, and take more memory."""
+    """The base is too large for Redis, so the deltas must stay uncompacted and use more memory."""
 
 
 class NextBase:
-    """The sum of an origin's dots 1..``through`` without the ``excluded`` ones, and the ``digest``
-    of all these dots. It begins as the base in ``store``. After an exception it is useless."""
+    """A base under construction, initialized from the current base in ``store``.
+
+    It holds the sum of an origin's dots 1..``through``, minus the ``excluded`` ones. ``digest``
+    covers the whole range. Discard the object if any method raises an exception.
+    """
 
     def __init__(self, store: ResultStore, origin: str, archive: Archive) -> None:
         self._store, self._origin, self._archive = store, origin, archive
@@ -37,9 +42,9 @@ class NextBase:
             self._tally.add(base)
 
     def advance(self, through: int, excluded: bytes) -> None:
-        """Archive and add the deltas up to ``through``, and subtract those that are now excluded.
+        """Archive and add the deltas up to ``through``, and subtract newly excluded ones.
 
-        Raises BaseChanged, DeltaError, and what the archive and the replica raise.
+        Raises BaseChanged or DeltaError. Archive and replica errors are propagated.
         """
         if through < self.through or any(bitmap.difference(self.excluded, excluded)):
             raise BaseChanged
@@ -63,7 +68,7 @@ class NextBase:
         self.through, self.excluded = through, excluded
 
     def pack(self) -> bytes:
-        """Return the sum as a delta. Raises BaseTooLarge."""
+        """Return the sum as a delta. Raises BaseTooLarge if it would not fit in Redis."""
         packed = self._tally.pack()
         if len(packed) > LARGEST_VALUE:
             raise BaseTooLarge(
@@ -75,8 +80,10 @@ class NextBase:
 
 
 def archive_covered(store: ResultStore, origin: str, through: int, archive: Archive) -> None:
-    """Archive the deltas that a replica has beside its base, which covers dots 1..``through``. It
-    may have got that base whole, from another replica or a state file."""
+    """Archive any leftover deltas that the base already covers (dots 1..``through``).
+
+    These can exist if the base was copied from another replica or imported from a state file.
+    """
     covered = [seq for seq in store.delta_seqs(origin) if seq <= through]
     for deltas in batches(covered, partial(store.stored_deltas, origin)):
         archive.add(origin, deltas)

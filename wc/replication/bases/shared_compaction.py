@@ -1,8 +1,9 @@
-"""Compaction that the drivers of a job share, so that each delta is folded once.
+"""Divide compaction among a job's drivers so that each delta is only summed once.
 
-An origin's own driver folds its deltas, and installs the base on every replica. Two hosts keep them
-in their archives: that one, and the next origin, its *keeper*. The keeper notes on its replica how
-far its archive goes, with the digest of these dots, and no base goes further.
+Each origin's driver sums its own deltas and installs the resulting base on every replica. The
+deltas are archived on two hosts: the origin itself and the next origin, called its *keeper*. The
+keeper records its progress and the matching digest on its replica, and a base never extends beyond
+what the keeper has archived.
 """
 
 from __future__ import annotations
@@ -26,10 +27,12 @@ from wc.replication.bases.next_base import BaseChanged, NextBase, archive_covere
 
 
 class SharedCompaction:
-    """The part of the driver whose replica is ``own``, one of the job's ``origins``.
+    """One driver's share of a job's compaction.
 
-    Nothing happens while a replica does not answer: it may still need the deltas. The methods raise
-    Unavailable, BaseTooLarge, sqlite3.Error, OSError, DeltaError.
+    ``own`` is the driver's replica and must be one of the ``origins``. Compaction pauses while any
+    replica is unreachable, because that replica may still need the deltas.
+
+    Methods may raise Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
 
     def __init__(
@@ -38,13 +41,13 @@ class SharedCompaction:
         self._replicas, self._job, self._archive = replicas, job, archive
         self._origin, self._store = own.name, own.job(job)
         place = origins.index(own.name)
-        #: The origin whose keeper this host is; its own name if there is no other origin.
+        #: The origin that this host archives as keeper, or this host if there are no others.
         self.kept = origins[place - 1]
         self._keeper = replicas.by_name[origins[(place + 1) % len(origins)]]
         self._next: NextBase | None = None
 
     def keep(self) -> None:
-        """Archive the deltas of the ``kept`` origin that all replicas have, and note it."""
+        """Archive the ``kept`` origin's fully replicated deltas and record the progress."""
         store, origin = self._store, self.kept
         if origin == self._origin or not (answers := self._dot_sets(origin)):
             return
@@ -57,19 +60,20 @@ class SharedCompaction:
             for seq, stored in deltas:
                 if not compressed.is_damaged(stored):
                     digest, sound = xor(digest, dot_digest(origin, seq, stored)), sound + 1
-        if sound < len(fresh):  # they are archived later, when they are repaired
+        if sound < len(fresh):  # try again after they have been repaired
             remove_damaged(store, self._job, [origin])
             store.recheck(origin)
         elif fresh:
             store.note_archived(origin, through, digest)
 
     def fold(self, least: int | None = None) -> int | None:
-        """Add the own origin's deltas that the keeper has archived to the next base. Install it on
-        all replicas if it has at least ``least`` more dots than the present one. Without ``least``,
-        do nothing until the keeper has all that can be folded.
+        """Extend this origin's base with the deltas that its keeper has archived.
 
-        Return the number of these dots once all replicas have the base; else None. Raises
-        BaseChanged if the work was in vain, because the replicas need a repair first.
+        The new base is installed on all replicas if it covers at least ``least`` additional dots.
+        If ``least`` is None, do nothing until the keeper has fully caught up.
+
+        Return the number of dots compacted, or None if the base was not installed. Raises
+        BaseChanged if the replicas need to be repaired first.
         """
         if not (answers := self._dot_sets(self._origin)):
             return None
@@ -82,7 +86,7 @@ class SharedCompaction:
             through, excluded = archived, bitmap.truncated(excluded, archived)
         folded = through - answers[self._origin].through
         if folded < 0:
-            return None  # the keeper's replica has returned to a checkpoint
+            return None  # the keeper's replica has rolled back to a checkpoint
         wanted = through, excluded.rstrip(b"\0")
         stale = [n for n, d in answers.items() if (d.through, d.excluded.rstrip(b"\0")) != wanted]
         archive_covered(self._store, self._origin, through - folded, self._archive)
@@ -97,16 +101,16 @@ class SharedCompaction:
         return folded
 
     def release(self) -> None:
-        """Free the memory of the next base."""
+        """Discard the partially built base to free its memory."""
         self._next = None
 
     def _dot_sets(self, origin: str) -> dict[str, DotSets]:
-        """Return the origin's dots on each replica; {} if one does not answer."""
+        """Return the origin's dot sets from every replica, or {} if any is unreachable."""
         answers = self._replicas.ask_all(lambda replica: replica.job(self._job).dot_sets(origin))
         return answers if len(answers) == len(self._replicas.all) else {}
 
     def _advance(self, through: int, excluded: bytes, archived: str | None) -> NextBase:
-        """Return the next base, up to ``through``. ``archived`` is the keeper's digest of it."""
+        """Extend the next base to ``through`` and check it against the keeper's digest."""
         base, self._next = self._next, None
         try:
             base = base or NextBase(self._store, self._origin, self._archive)
@@ -119,32 +123,34 @@ class SharedCompaction:
                 raise BaseChanged from error
             raise
         if archived not in (None, base.digest):
-            self._begin_again()
+            self._restart()
         self._next = base
         return base
 
     def _install(self, base: NextBase, names: list[str]) -> None:
-        """Install the base on these replicas, if all replicas have the same counts of its dots."""
+        """Install the base on the named replicas, provided all replicas agree on its counts."""
         stores = {replica.name: replica.job(self._job) for replica in self._replicas.all}
         states = {name: store.digest(self._origin) for name, store in stores.items()}
-        known: dict[str, str] = {}  # a replica's digest -> that of its dots in the base
+        known: dict[str, str] = {}  # full digest -> digest of the dots that the base covers
         for name, (dots, digest) in states.items():
             if digest not in known:
                 known[digest] = self._digest_up_to(stores[name], dots, digest, base.through)
         if known[states[self._origin][1]] != base.digest:
-            self._begin_again()
+            self._restart()
         if set(known.values()) != {base.digest}:
-            raise BaseChanged  # disputed dots stay outside of bases, to be counted again
+            raise BaseChanged  # leave disputed dots uncompacted so they can be recounted
         packed = base.pack()
         try:
-            for name in names:  # in turn, as each Redis may need a second for it
+            for name in names:  # one at a time, because each install can block Redis for a second
                 stores[name].rebase(self._origin, packed, base.through, base.excluded, base.digest)
         except Rejected as error:
             raise BaseChanged from error
 
     def _digest_up_to(self, store: ResultStore, dots: DotSets, digest: str, through: int) -> str:
-        """Return the digest of a replica's dots 1..``through``: ``digest``, that of all its
-        ``dots``, without the later ones and without retractions."""
+        """Derive the digest of dots 1..``through`` from a replica's full ``digest``.
+
+        This works by XORing out the later dots and all retractions.
+        """
         later = list(bitmap.members(bitmap.difference(dots.applied, bitmap.bits_up_to(through))))
         for deltas in batches(later, partial(store.stored_deltas, self._origin)):
             for seq, stored in deltas:
@@ -153,9 +159,12 @@ class SharedCompaction:
             digest = xor(digest, mark_digest(self._origin, seq))
         return digest
 
-    def _begin_again(self) -> NoReturn:
-        """Have all dots above the base archived and folded again: some were counted again, with
-        another result, after the keeper or this driver had read them."""
+    def _restart(self) -> NoReturn:
+        """Restart archiving and compaction from the current base.
+
+        This is needed when a split is recounted with a different result after the keeper or this
+        driver has already read it.
+        """
         self._next = None
         self._keeper.job(self._job).forget_archived(self._origin)
         raise BaseChanged
