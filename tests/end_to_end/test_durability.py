@@ -70,7 +70,7 @@ def _save_by_hand(cluster: TestCluster) -> None:
         dump.unlink()
         (dump / "in the way").mkdir(parents=True)
         said = cluster.fab("checkpoint", code=1).stdout
-        assert "h1: the checkpoint failed: Error moving temp DB file" in said
+        assert "h1: checkpoint failed: Error moving temp DB file" in said
         shutil.rmtree(dump)
 
 

@@ -30,7 +30,7 @@ def test_a_cluster_is_formed_and_a_wiped_node_joins_again(tmp_path: Path, bible:
         # If it is provisioned; expect all nodes to take part, and a second run to change nothing
         cluster.fab("provision")
         assert cluster.fab("provision").stdout.count("changed=0 ") == 3
-        assert "all 3 nodes take part" in cluster.fab("status").stdout
+        assert "all 3 nodes connected" in cluster.fab("status").stdout
         # If the one that leads is killed again and again during a job; expect it to be exact
         leader = cluster.json("status")["replicas"]["h1"]["redis"]["raft"]["leader"]
         assert cluster.json("kill-redis", "--primary")["killed"][0]["host"] == leader
@@ -40,9 +40,9 @@ def test_a_cluster_is_formed_and_a_wiped_node_joins_again(tmp_path: Path, bible:
         assert cluster.json("verify")["verdict"] == "valid"
         # If a node loses its disk; expect it to join again, and provision to have nothing to do
         cluster.fab("wipe-redis", "--host", "h2", "--yes")
-        assert "all 3 nodes take part" in cluster.fab("status").stdout
+        assert "all 3 nodes connected" in cluster.fab("status").stdout
         assert cluster.fab("provision").stdout.count("changed=0 ") == 3
         assert cluster.json("verify")["verdict"] == "valid"
         # There are no checkpoints
         refused = cluster.fab("checkpoint", code=2)
-        assert "there are no checkpoints" in refused.stderr
+        assert "no checkpoints" in refused.stderr

@@ -22,11 +22,11 @@ EPILOG = """example:
   scripts/fuzz --seconds 3600 --jobs 2
   scripts/fuzz --target delta --again ~/.cache/faultline/fuzz/delta/findings/delta-small-crash-1f
 
-Inputs worth keeping go to ~/.cache/faultline/fuzz (or below XDG_CACHE_HOME), where the next run
-begins with them; findings too, until you delete them.
+Interesting inputs and findings are saved in ~/.cache/faultline/fuzz (or under XDG_CACHE_HOME).
+Later runs start from them until you delete them.
 
-exit codes: 0 no finding; 1 a finding, its path was named; 2 wrong usage, or fuzzing is not possible
-here; 130 interrupted."""
+exit codes: 0 no findings; 1 found a failing input (its path is printed); 2 usage error, or fuzzing
+is not available on this machine; 130 interrupted."""
 
 
 def cache() -> Path:
@@ -47,22 +47,25 @@ def options() -> argparse.Namespace:
         *("--seconds", "-s"),
         type=partial(whole, least=len(BUILDS)),
         default=60,
-        help="of fuzzing for each target, dealt to its builds (default: 60)",
+        help="Seconds to fuzz each target, divided among its builds (default: 60).",
     )
-    parser.add_argument("--target", choices=TARGETS, help="only this one (default: all)")
+    parser.add_argument("--target", choices=TARGETS, help="Fuzz only this target (default: all).")
     parser.add_argument(
-        "--jobs", type=partial(whole, least=1), default=1, help="builds at a time (default: 1)"
+        "--jobs",
+        type=partial(whole, least=1),
+        default=1,
+        help="Number of builds to run in parallel (default: 1).",
     )
-    parser.add_argument("--again", type=Path, metavar="FILE", help="only try this input again")
+    parser.add_argument("--again", type=Path, metavar="FILE", help="Replay this input and exit.")
     given = parser.parse_args()
     if given.again and not (given.target and given.again.is_file()):
-        parser.error("--again needs --target, and a file that is there")
+        parser.error("--again requires --target and an existing file.")
     return given
 
 
 def whole(text: str, least: int) -> int:
     if not text.isdecimal() or int(text) < least:
-        raise argparse.ArgumentTypeError(f"{text!r}: a whole number from {least} on expected")
+        raise argparse.ArgumentTypeError(f"Expected an integer of at least {least}, got {text!r}.")
     return int(text)
 
 
@@ -84,11 +87,11 @@ def fuzz(target: str, build: Build, seconds: int, fuzzers: Path, stop: threading
         progress=lambda now: say(f"  {name}: {now.executions:,} executions, {now.edges} edges"),
         stop=stop,
     )
-    what = "no finding" if outcome.finding is None else f"FINDING {outcome.finding}"
+    what = "no findings" if outcome.finding is None else f"FINDING {outcome.finding}"
     say(f"{name}: {outcome.executions:,} executions, {outcome.edges} edges, {what}")
     if outcome.finding is not None:
         say(report(fuzzers / f"{target}-{build.name}.log"))
-        say(f"again: scripts/fuzz --target {target} --again {outcome.finding}")
+        say(f"To reproduce it, run `scripts/fuzz --target {target} --again {outcome.finding}`.")
     return outcome
 
 
@@ -106,7 +109,7 @@ def try_again(target: str, file: Path, fuzzers: Path) -> int:
     for build in BUILDS:
         fuzzer = compiled(target, build, fuzzers)
         done = subprocess.run([str(fuzzer), str(file.resolve())], check=False, cwd=fuzzers)
-        say(f"{target}/{build.name}: {'FINDING' if done.returncode else 'no finding'}")
+        say(f"{target}/{build.name}: {'FINDING' if done.returncode else 'no findings'}")
         code = max(code, 1 if done.returncode else 0)
     return code
 
@@ -131,7 +134,8 @@ def fuzz_all(given: argparse.Namespace, fuzzers: Path) -> int:
             pool.shutdown(cancel_futures=True)
     total = sum(outcome.executions for outcome in outcomes)
     findings = sum(outcome.finding is not None for outcome in outcomes)
-    say(f"{total:,} executions, {findings} findings; inputs kept in {cache()}")
+    noun = "finding" if findings == 1 else "findings"
+    say(f"{total:,} executions, {findings} {noun} (inputs saved in {cache()})")
     return 1 if findings else 0
 
 
@@ -147,7 +151,7 @@ def main() -> int:
         sys.stderr.write(f"fuzz: {error}\n")
         return 2
     except KeyboardInterrupt:
-        sys.stderr.write("interrupted: run it again to go on\n")
+        sys.stderr.write("Interrupted. Run the command again to continue.\n")
         return 130
     finally:
         shutil.rmtree(fuzzers, ignore_errors=True)

@@ -115,7 +115,7 @@ BUILDS = (
 def compiled(target: str, build: Build, folder: Path) -> Path:
     """Compile a target's harness into `folder`. Raises CannotFuzz."""
     if shutil.which("clang") is None:
-        raise CannotFuzz(f"there is no clang: apt-get install {PACKAGES}")
+        raise CannotFuzz(f"Cannot find clang. Run `apt-get install {PACKAGES}`.")
     folder.mkdir(parents=True, exist_ok=True)
     headers = folder / f"headers-{build.name}"
     copy_headers(headers, build.sizes, build.bug)
@@ -127,7 +127,7 @@ def compiled(target: str, build: Build, folder: Path) -> Path:
     )
     if done.returncode != 0:
         said = done.stderr.strip()[-1000:]
-        raise CannotFuzz(f"clang cannot build {target}.c (apt-get install {PACKAGES}?): {said}")
+        raise CannotFuzz(f"Cannot compile {target}.c. Try `apt-get install {PACKAGES}`.\n{said}")
     return fuzzer
 
 
@@ -143,7 +143,9 @@ def copy_headers(folder: Path, sizes: dict[str, str], bug: Bug | None = None) ->
         where = header.relative_to(KERNEL)
         if bug and where.as_posix() == bug.header:
             if text.count(bug.right) != 1:
-                raise CannotFuzz(f"{bug.header}: {bug.right!r} is not there once: correct BUGS")
+                raise CannotFuzz(
+                    f"{bug.header} must contain {bug.right!r} exactly once. Update BUGS."
+                )
             text = text.replace(bug.right, bug.wrong)
         copy = folder / where
         copy.parent.mkdir(parents=True, exist_ok=True)
@@ -151,5 +153,5 @@ def copy_headers(folder: Path, sizes: dict[str, str], bug: Bug | None = None) ->
     if missing:
         names = ", ".join(sorted(missing))
         raise CannotFuzz(
-            f"wc/counts/native/ defines no {names} any more: correct SMALL in {__file__}"
+            f"wc/counts/native/ no longer defines {names}. Update SMALL in {__file__}."
         )

@@ -85,16 +85,16 @@ def run(
                     progress(_outcome(log, None))
                     reported = now
                 if stop is not None and stop.is_set():
-                    raise CannotFuzz(f"{fuzzer.name} was stopped")
+                    raise CannotFuzz(f"{fuzzer.name} was stopped.")
                 if deadline is not None and now > deadline:
-                    raise CannotFuzz(f"{fuzzer.name} does not end: {_last(log)}")
+                    raise CannotFuzz(f"{fuzzer.name} timed out: {_last(log)}")
         finally:
             process.kill()
     new = sorted(set(findings.glob(own)) - before)
     # An input found before has the name that it had then.
     finding = new[0] if new else _named_finding(log)
     if process.returncode != 0 and finding is None:
-        raise CannotFuzz(f"{fuzzer.name} ended with code {process.returncode}: {_last(log)}")
+        raise CannotFuzz(f"{fuzzer.name} exited with code {process.returncode}: {_last(log)}")
     return _outcome(log, finding)
 
 

@@ -85,7 +85,7 @@ def test_planted_bugs_are_found(name: str, tmp_path: Path) -> None:
 
 
 def test_a_size_that_the_kernel_no_longer_has_is_named(tmp_path: Path) -> None:
-    with pytest.raises(CannotFuzz, match="wc/counts/native/ defines no GONE any more"):
+    with pytest.raises(CannotFuzz, match="wc/counts/native/ no longer defines GONE"):
         copy_headers(tmp_path, {"STEP": "100u", "GONE": "1u"})
 
 

@@ -106,10 +106,10 @@ def test_without_a_leader_the_replica_is_away_until_there_is_one(
     monkeypatch.setattr(nodes.Nodes.find_leader, "__defaults__", (0.2,))
     pair.first.rule = always(DOWN)
     pair.second.close()
-    with pytest.raises(Unavailable, match="no leader: 1 of 2 nodes does not answer, h2"):
+    with pytest.raises(Unavailable, match=r"no leader.* 1 of 2 nodes .*\(h2\)") as caught:
         commit(pair, "down")
     assert not pair.replica.available()
-    assert pair.replica.failure_reason() == "no leader: 1 of 2 nodes does not answer, h2"
+    assert pair.replica.failure_reason() == caught.value.reason
     # If there is a leader again; expect the probe to find it
     pair.first.rule = lambda _: None
     eventually(pair.replica.available, "the replica is used again")

@@ -118,13 +118,13 @@ def test_two_killed_nodes_are_waited_for(raft: RaftCluster, words: Words) -> Non
         node.kill_redis()
     folder = JobFolder(raft.nodes[0].folder / "jobs" / "waits")
     away = ", ".join(sorted(node.name for node in victims))
-    why = f"no leader: 2 of 3 nodes do not answer, {away}"
+    facts = ("no leader", "2 of 3 nodes", f"({away})")
 
-    def reason() -> str | None:
+    def reason() -> str:
         troubles: dict[str, str] = folder.read_progress()[0].get("troubles", {})
-        return troubles.get("replica h1")
+        return troubles.get("replica h1", "")
 
-    eventually(lambda: reason() == why, "the driver says why")
+    eventually(lambda: all(fact in reason() for fact in facts), "the driver says why")
     assert folder.outcome() is None
     # If one returns; expect the job to go on, and to be right
     victims[0].start_redis()

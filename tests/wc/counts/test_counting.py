@@ -111,7 +111,7 @@ def test_nothing_to_count(tokenizer):
 def test_unknown_names():
     with pytest.raises(ValueError, match="tokenizer 'x'"):
         counting.count([], "x")
-    with pytest.raises(ValueError, match="errors 'ignore': one of strict, replace"):
+    with pytest.raises(ValueError, match=r"'ignore'.* strict or replace"):
         counting.count([], "whitespace", "ignore")
 
 
@@ -170,7 +170,7 @@ def test_top_orders_beyond_the_basic_plane_by_bytes():
     tally = counting.new_tally()
     tally.add(delta.pack({"\uffff": 1, "\U00010000": 1}))
     assert tally.top(0) == [("\U00010000", 1), ("\uffff", 1)]
-    with pytest.raises(ValueError, match="top -1"):
+    with pytest.raises(ValueError, match="negative, got -1"):
         tally.top(-1)
 
 
@@ -179,7 +179,7 @@ def test_what_would_be_negative_changes_nothing(less):
     tally = counting.new_tally()
     tally.add(delta.pack({"a": 1, "b": 2}))
     before = tally.pack()
-    with pytest.raises(ValueError, match="cannot take"):
+    with pytest.raises(ValueError, match="Cannot subtract"):
         tally.subtract(delta.pack(less))
     assert (tally.pack(), tally.total) == (before, 3)
 

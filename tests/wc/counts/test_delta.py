@@ -67,11 +67,11 @@ def test_widths_are_minimal(count):
 @pytest.mark.parametrize(
     ("counts", "message"),
     [
-        ({"a": 0}, "count of 'a' is 0"),
-        ({"a": -1}, "count of 'a' is -1"),
-        ({"a": 2**64}, "do not fit in 64 bits"),
-        ({"a": 2**63, "b": 2**63}, "do not fit in 64 bits"),
-        ({"\ud800": 1}, "no UTF-8 encoding"),
+        ({"a": 0}, "'a' .* at least 1, got 0"),
+        ({"a": -1}, "'a' .* at least 1, got -1"),
+        ({"a": 2**64}, "not fit in 64 bits"),
+        ({"a": 2**63, "b": 2**63}, "not fit in 64 bits"),
+        ({"\ud800": 1}, "encode .* UTF-8"),
     ],
 )
 def test_unpackable_counts(counts, message):
@@ -127,22 +127,22 @@ def body(words: int, total: int, widths: bytes, rest: bytes) -> bytes:
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        (b"", "0 bytes"),
+        (b"", "40 bytes .* got 0"),
         (b"PK\x03\x04" + bytes(40), "not a delta"),
-        (b"FLD\x01" + bytes(40), "version 1 at byte 3"),
-        (body(0, 0, b"\x03\x01\0\0", b""), "count width 3 at byte 36"),
-        (body(0, 0, b"\x01\x08\0\0", b""), "length width 8 at byte 37"),
+        (b"FLD\x01" + bytes(40), "version 1, .* version 2"),
+        (body(0, 0, b"\x03\x01\0\0", b""), "count width at byte 36 .* got 3"),
+        (body(0, 0, b"\x01\x08\0\0", b""), "length width at byte 37 .* got 8"),
         (body(0, 0, b"\x01\x01\0\x01", b""), "bytes 38 and 39"),
         (body(2**64 - 1, 1, b"\x01\x01\0\0", b"ab"), "truncated"),
-        (body(1, 1, b"\x02\x01\0\0", b"\x01\0\x01a"), "count width 2 where 1"),
-        (body(1, 1, b"\x01\x02\0\0", b"\x01\x01\0a"), "length width 2 where 1"),
-        (body(1, 2, b"\x01\x01\0\0", b"\x01\x01a"), "add up to 1, the header says 2"),
-        (body(1, 0, b"\x01\x01\0\0", b"\0\x01a"), "count 0 is 0"),
-        (body(1, 1, b"\x01\x01\0\0", b"\x01\x02a"), "should take 2 bytes from byte 42, but 1"),
-        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01ba"), "word 1 .'a'. is not behind"),
-        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01aa"), "word 1 .'a'. is not behind"),
-        (body(1, 1, b"\x01\x01\0\0", b"\x01\x01\xff"), "not UTF-8"),
-        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01\xc3\xa9"), "not UTF-8"),
+        (body(1, 1, b"\x02\x01\0\0", b"\x01\0\x01a"), "count width .* 1, got 2"),
+        (body(1, 1, b"\x01\x02\0\0", b"\x01\x01\0a"), "length width .* 1, got 2"),
+        (body(1, 2, b"\x01\x01\0\0", b"\x01\x01a"), "add up to 1, .* header says 2"),
+        (body(1, 0, b"\x01\x01\0\0", b"\0\x01a"), "word 0 .* got 0"),
+        (body(1, 1, b"\x01\x01\0\0", b"\x01\x02a"), "2 bytes .* byte 42, but found 1"),
+        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01ba"), "Word 1 .'a'. .* out of order"),
+        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01aa"), "Word 1 .'a'. .* out of order"),
+        (body(1, 1, b"\x01\x01\0\0", b"\x01\x01\xff"), "not valid UTF-8"),
+        (body(2, 2, b"\x01\x01\0\0", b"\x01\x01\x01\x01\xc3\xa9"), "not valid UTF-8"),
     ],
 )
 def test_messages_say_what_and_where(wrong, message):

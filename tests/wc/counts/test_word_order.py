@@ -69,7 +69,7 @@ def test_words_of_the_same_hash_in_another_order_are_refused(
     wrong = packed[: delta.DIGEST_START] + delta._digest(body) + body
     # Expect both kernels to refuse it
     for tally in (python_kernel.Tally(), compiled.Tally()):
-        with pytest.raises(delta.DeltaError, match="not behind the word before it"):
+        with pytest.raises(delta.DeltaError, match="out of order"):
             tally.add(wrong)
         assert len(tally) == 0
 
@@ -77,5 +77,5 @@ def test_words_of_the_same_hash_in_another_order_are_refused(
 def test_another_version_is_named(compiled: ModuleType) -> None:
     packed = delta.pack({"a": 1})
     for tally in (python_kernel.Tally(), compiled.Tally()):
-        with pytest.raises(delta.DeltaError, match=r"only 2 is known here .* start the job anew"):
+        with pytest.raises(delta.DeltaError, match=r"supports version 2\. Run the job again"):
             tally.add(packed[:3] + b"\1" + packed[4:])

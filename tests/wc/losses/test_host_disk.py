@@ -140,14 +140,14 @@ def test_a_command_says_that_the_disk_is_full(host: Cluster) -> None:
     node, folder = host.nodes[0], job_folder(host)
     (folder.path / "manifest.next.part").symlink_to("/dev/full")
     request = json.dumps({"revision": 1, "retracted": [], "files": []})
-    with pytest.raises(AssertionError, match=r"^No space left on device: make room on its disk"):
+    with pytest.raises(AssertionError, match=r"^No space left on device\. Free up disk space"):
         host.ask(node, "revise", "--job", "job", stdin=request)
 
 
 def test_a_job_says_that_it_waits_for_room(host: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
     settings = config.load(host.nodes[0].config_path)
-    troubles = {"h1/driver": f"the disk of {settings.jobs} is full"}
+    troubles = {"h1/driver": f"the disk containing {settings.jobs} is full"}
     assert next(follow.watch(settings, "job"))["troubles"] == troubles
     facts = host_status.status(settings, own_replica(settings), "job")["job"]
     assert facts

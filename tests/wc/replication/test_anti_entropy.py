@@ -133,7 +133,7 @@ def test_a_replica_that_lost_everything_is_filled_by_its_loop(quick: Cluster) ->
     assert told(quick, "h1")["copied"] == told(quick, "h3")["copied"] == 0
     # Expect few lines in its log, whatever happened, and a timely end
     assert [end(loop) for loop in loops] == [0, 0, 0]
-    assert "310 dots are missing here" in quick.node("h2").log()
+    assert "missing 310 splits" in quick.node("h2").log()
     assert len(quick.node("h2").log().splitlines()) < 12, quick.node("h2").log()
 
 
@@ -297,4 +297,4 @@ def test_turned_off_or_without_a_replica_it_says_so(make_cluster: Make) -> None:
     # If it is started all the same; expect exit code 2 and the reason
     (loop,) = begin(cluster, "h1")
     assert loop.wait(60) == 2
-    assert "turned off" in cluster.node("h1").log()
+    assert "repair is disabled" in cluster.node("h1").log()

@@ -44,7 +44,7 @@ def test_splits_that_replicas_disagree_about_are_counted_again(
     cluster.submit("odd", f"{tmp_path}/in/*.txt")
     cluster.wait("odd")
     assert cluster.counts("odd") == [expected] * 3
-    assert "counted again: h1/1\n" in cluster.node("h1").log()
+    assert "differ between replicas: h1/1\n" in cluster.node("h1").log()
 
     # Given an ended job, and a replica that has come back with other counts of one of its splits
     assert store(cluster, "h3", "odd").unapply("h1", [1]) == 1
@@ -79,7 +79,7 @@ def test_a_dispute_inside_a_base_is_told_with_what_to_do(servers: Cluster) -> No
     assert answer["disputed"] == []
     assert answer["disputed_bases"] == [{"job": "odd", "origin": "h1", "input": "/in/*"}]
     told = "\n".join(repair_lines(answer, check=True))
-    assert "inside the base of h1" in told
+    assert "from h1 that were already compacted" in told
     assert "fab start-job --replace --name odd --input '/in/*'" in told
     # If one lacks a split besides; expect nothing to be said of counts before it has that
     store(servers, "h2", "odd").apply("h1", [(2, delta.pack({"b": 1}))])
@@ -129,7 +129,8 @@ def test_lost_counts_are_told(servers: Cluster) -> None:
     # Expect a comparison to say so, and a repair to copy them
     converged, told = repair(check=True)
     assert not converged
-    assert "lost the counts of 10 dots\nreplicas differ" in told
+    assert "lost the counts for 10 splits" in told
+    assert "replicas differ" in told
     converged, told = repair(check=False)
     assert converged
     assert "10 missing, copied 10" in told
@@ -139,11 +140,11 @@ def test_lost_counts_are_told(servers: Cluster) -> None:
     for check in (True, False):
         converged, told = repair(check=check)
         assert not converged
-        assert "has the counts of 2 splits" in told
+        assert "2 splits are missing from every" in told
     # If a key has a wrong type; expect to be told which, and what to do
     servers.client("h3").unlink(deltas)
     servers.client("h3").sadd(deltas, "odd")
     converged, told = repair(check=False)
     assert not converged
-    assert "replica h3: WRONGTYPE {lossy}:deltas:h1 is a set, not a hash: delete this key" in told
+    assert "replica h3: WRONGTYPE {lossy}:deltas:h1 is a set, not a hash. Delete this key" in told
     replicas.close()

@@ -156,8 +156,8 @@ LUA = (
     ),
     LuaBug(
         "a split that is retracted is put in the queue again",
-        "    if not is_settled(keys[2], keys[3], args[i]) then\n      add(",
-        "    if redis.call('GETBIT', keys[2], args[i]) == 0 then\n      add(",
+        "and not is_settled(keys[2], keys[3], args[i]) then\n      add(",
+        "and redis.call('GETBIT', keys[2], args[i]) == 0 then\n      add(",
     ),
     LuaBug(
         "a dot whose counts are lost stays applied",

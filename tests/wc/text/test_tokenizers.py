@@ -55,9 +55,7 @@ def test_names():
         "letters-3": True,
         "tweets-csv-3": False,
     }
-    with pytest.raises(
-        ValueError, match="tokenizer 'words': one of whitespace, letters, tweets-csv e"
-    ):
+    with pytest.raises(ValueError, match=r"tokenizer 'words'.* whitespace, letters, tweets-csv\.$"):
         tokenizer("words")
 
 
@@ -219,14 +217,14 @@ def test_missing_texts_are_those_of_pandas(size):
         ("\n \n", "no header"),
         (
             "id,body\n1,x\n",
-            r"no column 'text' on line 1 \('id,body'\): give that name to",
+            r"Line 1 \('id,body'\) has no column named 'text'\. Rename",
         ),
-        ("\nid,TEXT, text\n", "line 2 names the columns 'TEXT' and ' text': name only one of them"),
-        ('{"text": "a"}\n', "line 1 is JSON, .*: save the file as CSV, for example by"),
-        ('id,text\n1,"a\nb"\n\n1,2,3\n', "record 3, which begins on line 5: 3 fields where .* 2"),
-        ("id,text\n1,2,3\n", "record 2, which begins on line 2: 3 fields"),
-        ('id,text\n1,"a\n', "record 2, which begins on line 2: the file ends within quotes"),
-        ('id,text\n \n1,2,"\n', "record 2, which begins on line 3: the file ends within quotes"),
+        ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. Rename"),
+        ('{"text": "a"}\n', "Line 1 .* JSON .* to CSV, .*jq -r"),
+        ('id,text\n1,"a\nb"\n\n1,2,3\n', "Record 3 .* line 5.* 3 fields, .* header has 2"),
+        ("id,text\n1,2,3\n", "Record 2 .* line 2.* 3 fields"),
+        ('id,text\n1,"a\n', "Record 2 .* line 2.* missing a closing quote"),
+        ('id,text\n \n1,2,"\n', "Record 2 .* line 3.* missing a closing quote"),
     ],
 )
 @pytest.mark.parametrize("size", [1, 3, 1000])
@@ -238,7 +236,7 @@ def test_faulty_tweets_are_named(data, message, size):
 def test_jobs_with_the_first_rules_keep_them():
     """Expect what earlier versions count, as they may share a job: \r is a character."""
     assert words("tweets-csv", "id,text,n\r\n1,a b,x\r\n\r\n2,c\r\n", 1) == ["a", "b", "nan", "c\r"]
-    with pytest.raises(BadRecord, match=r"no column 'text' among \['id;text'\]"):
+    with pytest.raises(BadRecord, match=r"no column named 'text'.* \['id;text'\]"):
         words("tweets-csv", "id;text\n1;a\n", 9)
 
 

@@ -181,31 +181,31 @@ def changed(path: Path, *statements: str) -> None:
 REFUSED = {
     "a row less": (
         "DELETE FROM deltas WHERE seq = 6",
-        r"were \('deltas', 2, .* are \('deltas', 1, ",
+        r"should be \('deltas', 2, .* are \('deltas', 1, ",
     ),
     "a row more": (
         "INSERT INTO seals VALUES ('books', 'h2', 1, 1, 1)",
-        r"were \('seals', 1, .* are \('seals', 2, ",
+        r"should be \('seals', 1, .* are \('seals', 2, ",
     ),
     "a value changed": (
         "UPDATE marks SET retracted = x'00'",
-        r"were \('marks', 1, .* are \('marks', 1, ",
+        r"should be \('marks', 1, .* are \('marks', 1, ",
     ),
-    "no sums": ("DELETE FROM sums", r"were None, and are \('jobs', 1, "),
+    "no sums": ("DELETE FROM sums", r"should be None, but are \('jobs', 1, "),
     "a sum too many": (
         "INSERT INTO sums VALUES ('other', 0, '')",
-        r"were \('other', 0, ''\), and are None",
+        r"should be \('other', 0, ''\), but are None",
     ),
-    "no table": ("DROP TABLE dead", "tables are not those"),
-    "a view": ("CREATE VIEW v AS SELECT 1", "tables are not those"),
+    "no table": ("DROP TABLE dead", "expected schema"),
+    "a view": ("CREATE VIEW v AS SELECT 1", "expected schema"),
     "a trigger": (
         "CREATE TRIGGER t AFTER INSERT ON jobs BEGIN SELECT 1; END",
-        "tables are not those",
+        "expected schema",
     ),
     "another program's file": ("PRAGMA application_id = 7", "not a state file"),
     "a later format": (
         "PRAGMA user_version = 3",
-        "state file of format 3: this reads 2; merge it with the version that wrote it",
+        "format 3, .* reads format 2. Merge it .* version that wrote it",
     ),
 }
 
@@ -221,19 +221,19 @@ good = packed(1)
 UNKNOWN: dict[str, tuple[Record, str]] = {
     "a delta that is none": (
         Dots("books", "h1", False, ((1, b"FLD\1 and no more"),)),
-        "table deltas, 'books', 'h1', 1: ",
+        "Table deltas .*'books', 'h1', 1.: ",
     ),
-    "dot 0": (Dots("books", "h1", True, ((0, good),)), "table negatives, 'books', 'h1', 0: 0: a"),
-    "a dot too high": (Dots("books", "h1", True, ((2**32, good),)), "a number from 1 to"),
-    "a host of no job": (Dots("books", "h9", False, ((1, good),)), "no job of the file has such"),
-    "no job": (Seal("other", "h1", 1, 1, 0), "table seals, 'other', 'h1'"),
-    "a negative total": (Seal("books", "h1", -1, 1, 0), "-1: a number from 0"),
-    "no base": (Base("books", "h1", 1, b"", "ab" * 20, b"?"), "table bases, 'books', 'h1', 1"),
-    "no digest": (Base("books", "h1", 1, b"", "xy", good), "digest 'xy': 40 hex digits"),
-    "no manifest": (ManifestCopy("books", "h1", b"?"), "table manifests, .*damaged"),
-    "no JSON": (DeadSplit("books", "h1", 1, "{"), "table dead, 'books', 'h1', 1, '{'"),
-    "another job's specification": (JobRecord("b", SPEC.to_json()), "specification of job books"),
-    "no specification": (JobRecord("b", "{}"), "table jobs, b: not a job specification"),
+    "dot 0": (Dots("books", "h1", True, ((0, good),)), "negatives .*'books', 'h1', 0.* got 0"),
+    "a dot too high": (Dots("books", "h1", True, ((2**32, good),)), "between 1 and"),
+    "a host of no job": (Dots("books", "h9", False, ((1, good),)), "unknown job or host"),
+    "no job": (Seal("other", "h1", 1, 1, 0), "Table seals .*'other', 'h1'"),
+    "a negative total": (Seal("books", "h1", -1, 1, 0), "between 0 and .* got -1"),
+    "no base": (Base("books", "h1", 1, b"", "ab" * 20, b"?"), "Table bases .*'books', 'h1', 1"),
+    "no digest": (Base("books", "h1", 1, b"", "xy", good), "40 hex digits, got 'xy'"),
+    "no manifest": (ManifestCopy("books", "h1", b"?"), "Table manifests .*(damaged|corrupt)"),
+    "no JSON": (DeadSplit("books", "h1", 1, "{"), "Table dead .*'books', 'h1', 1, '{'"),
+    "another job's specification": (JobRecord("b", SPEC.to_json()), "another job, books"),
+    "no specification": (JobRecord("b", "{}"), "job b .* Invalid job specification"),
 }
 
 
@@ -241,15 +241,15 @@ UNKNOWN: dict[str, tuple[Record, str]] = {
 def test_records_that_no_export_writes(tmp_path: Path, case: str) -> None:
     record, message = UNKNOWN[case]
     write(tmp_path / "state", [JOB, record])
-    with pytest.raises(StateError, match=f"state file.*{message}"):
+    with pytest.raises(StateError, match=f"(?=.*state file).*{message}"):
         list(read(tmp_path / "state"))
 
 
 def test_values_that_redis_has_none_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "state"
     write(path, [JOB, RetractedDots("books", "h1", b"\xff" * 5000)])
-    monkeypatch.setattr("wc.transfer.state_file.MOST_BYTES", 4999)
-    refuse(path, "damaged: .*too big")
+    monkeypatch.setattr("wc.transfer.state_file.MAX_ROW_BYTES", 4999)
+    refuse(path, "corrupt.*too big")
 
 
 def test_an_earlier_format_and_another_kind_of_file(tmp_path: Path) -> None:
@@ -257,7 +257,7 @@ def test_an_earlier_format_and_another_kind_of_file(tmp_path: Path) -> None:
     # Given a file of format 1; expect both numbers, and what to do
     with tarfile.open(path, "w", format=tarfile.PAX_FORMAT) as tar:
         tar.addfile(tarfile.TarInfo("state.json"), io.BytesIO())
-    refuse(path, r"format 1 \(a tar\): this reads 2; .* export it again with this one")
+    refuse(path, r"format 1 \(tar\), .* reads format 2\. .* export it again")
     # Given something else; expect to be told that it is no state file
     path.write_bytes(b"no database at all, just a text" * 100)
     refuse(path, "not a state file")

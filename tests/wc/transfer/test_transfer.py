@@ -125,7 +125,7 @@ def test_a_replica_that_lost_counts(bench: Transfers) -> None:
     path = bench.export("h2")
     bench.cluster.client("h3").unlink(bench.store("h3").keys.deltas("h1"))
     # Expect no file of it, which would lack them too, but it to take them from a file
-    with pytest.raises(StateError, match=r"lost the counts of 30 splits.* fab read-repair --job"):
+    with pytest.raises(StateError, match=r"lost the counts for 30 splits.*fab read-repair --job"):
         bench.export("h3")
     assert bench.merge(path, "h3")["h3"]["copied"] == 30
     assert bench.state("h3") == bench.state("h2")
@@ -298,9 +298,7 @@ def test_damage_in_the_middle(bench: Transfers) -> None:
     path.write_bytes(data[:at] + b"X" + data[at + 1 :])
     # If it is merged; expect the table's name, and nothing to be merged
     bench.lose_all()
-    with pytest.raises(
-        StateError, match=r"state file damaged: table, rows and sum were \('deltas', 30, "
-    ):
+    with pytest.raises(StateError, match=r"corrupt.* should be \('deltas', 30, "):
         bench.merge(path, "h1")
     assert bench.everything("h1") == {}
     # If the whole file is merged then; expect all
@@ -353,17 +351,17 @@ def test_what_is_refused(bench: Transfers) -> None:
         bench.lose(name)
     other = JobSpec(JOB, "/y", "letters", "strict", 1, 1, ORIGINS, True, 2.0)
     JobRegistry(bench.cluster.client("h2")).register([other])
-    with pytest.raises(StateError, match="job fold on replica h2 is not the one"):
+    with pytest.raises(StateError, match=r"job fold .* replica h2 .* different job"):
         bench.merge(path, "h2")
     assert bench.value("h2") == {}
     # If a job, a target or an export is asked for that there is not; expect what there is
-    with pytest.raises(StateError, match="no job 'nope' in the state file; there are: fold"):
+    with pytest.raises(StateError, match=r"state file has no job named 'nope'.* fold"):
         bench.merge(path, "h3", job="nope")
-    with pytest.raises(StateError, match="target 'h9': allowed are the replicas h1, h2, h3"):
+    with pytest.raises(StateError, match=r"target replica 'h9'.* h1, h2, h3"):
         bench.merge(path, "h9")
-    with pytest.raises(StateError, match="no job 'nope' on replica h1; the latest are: fold"):
+    with pytest.raises(StateError, match=r"h1 has no job named 'nope'.* fold"):
         bench.export("h1", "nope")
-    with pytest.raises(StateError, match=r"away/x.sqlite: cannot be written: No such file"):
+    with pytest.raises(StateError, match=r"Cannot write .*away/x.sqlite: No such file"):
         export(bench.replicas.by_name["h1"], "", bench.folder / "away" / "x.sqlite")
     # If a replica is away while it is exported; expect the file of before, and nothing beside it
     before = path.read_bytes()
@@ -434,4 +432,4 @@ def test_the_commands_on_a_host(bench: Transfers) -> None:
         [*command, "--file", str(path)], cwd=REPOSITORY, capture_output=True, text=True, check=False
     )
     assert done.returncode == 1
-    assert done.stderr.startswith("not a state file")
+    assert done.stderr.startswith("This is not a state file")

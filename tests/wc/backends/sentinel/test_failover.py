@@ -57,7 +57,7 @@ def test_a_commit_that_too_few_servers_have_is_not_acknowledged(trio: SentinelCl
         signal_server(node, signal.SIGSTOP)
     try:
         # Expect a second commit to be refused
-        with pytest.raises(Rejected, match="1 of 3 servers had a commit after 2 s, 2 must"):
+        with pytest.raises(Rejected, match=r"1 of 3 servers .* 2 s.* quorum is 2"):
             replica.job("quorum").commit("h1", [Commit(2, "", delta("two"))], settle=False)
         # And the first one too, which writes nothing, on a connection that has written nothing
         with pytest.raises(Rejected, match="1 of 3 servers"):

@@ -187,7 +187,7 @@ def test_a_base_that_redis_could_not_store(bench: Bench, monkeypatch: pytest.Mon
     # Given a limit that the sum of a job exceeds; if the job is compacted
     bench.apply(range(1, 11))
     monkeypatch.setattr(next_base, "LARGEST_VALUE", 100)
-    with pytest.raises(next_base.BaseTooLarge, match=r"the sum of h1 has 18 words.* stores 100;"):
+    with pytest.raises(next_base.BaseTooLarge, match=r"h1 \(18 words.* limit of 100 bytes"):
         bench.compact("h1")
     # Expect the replica to keep its deltas, and to say the same
     assert bench.store("h1").delta_seqs("h1") == list(range(1, 11))
@@ -341,4 +341,4 @@ def test_a_damaged_delta_is_counted_again(
         view = View([origin.name for origin in cluster.nodes])
         view.refresh(store)
         assert dict(view.tally.items()) == counted
-    assert any("had damaged counts" in node.log() for node in cluster.nodes)
+    assert any("discarded corrupt counts" in node.log() for node in cluster.nodes)
