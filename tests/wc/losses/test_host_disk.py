@@ -182,7 +182,7 @@ def test_verify_waits_for_a_job_that_every_redis_has_lost(monkeypatch: pytest.Mo
     monkeypatch.setattr(comparison, "POLL_SECONDS", 0.0)
     cluster: Any = SimpleNamespace(inventory=SimpleNamespace(replicas=[]))
     # Expect only the last to be a reason to give up
-    assert comparison.verify(cluster, "job", 1, print)["reason"] == "h1: off"
+    assert comparison.verify(cluster, "job", 1, print)["reason"] == "h1: off."
 
 
 def test_tasks_stay_done_when_redis_loses_them_after_their_files_are_removed(
