@@ -76,7 +76,7 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             reasons = answer["not_ready"].get(name, {}).items()
-            outcome.value = [f"{name}: {program} is not ready ({why})" for program, why in reasons]
+            outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
 
 
 def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:

@@ -135,7 +135,9 @@ def _loads(text: str) -> Any:
     try:
         return json.loads(text)
     except json.JSONDecodeError as error:  # its message would name line 1
-        raise ValueError(f"Invalid JSON at column {error.colno}: {error.msg}") from None
+        raise ValueError(
+            f"Invalid JSON: {error.msg.removesuffix(' at')} at column {error.colno}."
+        ) from None
 
 
 def _require_known(line: _Line) -> None:
@@ -143,7 +145,7 @@ def _require_known(line: _Line) -> None:
     if line.began < EARLIEST:
         raise ValueError(
             f"'began' must be in seconds since 1970, got {line.began:g}. Add the start time to"
-            " relative timestamps. (Chaos runs are already recorded and do not need importing.)"
+            " relative timestamps. Chaos runs are already recorded and do not need importing."
         )
     if line.ended >= LATEST:
         units = {1e3: "milliseconds", 1e6: "microseconds", 1e9: "nanoseconds"}

@@ -85,9 +85,15 @@ def test_own_programs_are_ready_in_the_end() -> None:
     [
         ([], "there was nothing to compare"),
         (run(FINAL), "there was nothing to compare"),
-        (run(*READS, Operation("h2", "read", "j", 1, 1, FAIL, "away"), FINAL), "h2 did not answer"),
-        (run(*READS, FINAL, Operation("h2", "final", "j", 8, 8, FAIL, "away")), "in the end: away"),
-        (run(*READS, FINAL, verdict="unknown"), "j: was not verified"),
+        (
+            run(*READS, Operation("h2", "read", "j", 1, 1, FAIL, "away"), FINAL),
+            "h2 never responded",
+        ),
+        (
+            run(*READS, FINAL, Operation("h2", "final", "j", 8, 8, FAIL, "away")),
+            "failed on h2: away",
+        ),
+        (run(*READS, FINAL, verdict="unknown"), "j: not verified"),
         (run(*READS, FINAL, Operation("work", "end", "j", 8, 8, UNKNOWN, "refused")), "j: refused"),
         (run(*READS, FINAL, Operation("work", "settled", "h2", 9, 9, UNKNOWN, "away")), "h2: away"),
     ],
@@ -118,7 +124,7 @@ def test_a_run_has_the_evidence_of_a_history() -> None:
     ]
     late = judge(run(*READS, FINAL, replace(KILLED, began=8.5, ended=8.6)))
     assert late["verdict"] == "unknown"
-    assert late["reason"].startswith("every fault began after the last operation")
+    assert late["reason"].startswith("the first fault started after the last operation")
 
 
 def test_a_fault_took_effect_where_its_command_did_not_fail() -> None:
@@ -154,9 +160,9 @@ def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
         facts = {"name": name, "kind": kind, "start": 1, "versions": {"faultline": "0.1"}}
         text = refusal() if name == "chaos-1-1" else ""
         runs.write(f"{name}-at", {RUN: json.dumps(facts)})
-    start = "chaos-1-at: a chaos run has no timeline of its own; name another by --run: "
-    assert text == f"{start}one that fab runs lists"
-    assert refusal() == f"{start}chaos-1-1-at"
+    assert re.search("chaos-1-at.* timeline.*fab runs", text)
+    assert "chaos-12-1" not in text + refusal()
+    assert re.search("chaos-1-at.*--run.*chaos-1-1-at", refusal())
 
 
 def test_every_fault_is_printed_where_there_is_no_terminal(
@@ -171,12 +177,12 @@ def test_every_fault_is_printed_where_there_is_no_terminal(
 @pytest.mark.parametrize(
     ("history", "found"),
     [
-        (run(seen(1, "h2", "e0"), FINAL), "split h1/2 was counted at 1.0 s on h2, and is not in"),
-        (run(seen(1, "h2", "c0"), KILLED, seen(4, "h2", "80"), FINAL), "though its Redis was left"),
-        (run(KILLED, seen(4, "h1", "c0"), seen(5, "h1", "80"), FINAL), "though its Redis was left"),
-        (run(seen(1, "h1", "80", the=6), FINAL), "had 'the' 6 times at 1.0 s, and in the end"),
-        (run(seen(1, "h1", "80", gone=1), FINAL), "had 'gone' 1 times"),
-        (run(FINAL, verdict="invalid"), "other counts than a serial recount"),
+        (run(seen(1, "h2", "e0"), FINAL), "split h1/2 was counted at 1.0 s on h2, but is missing"),
+        (run(seen(1, "h2", "c0"), KILLED, seen(4, "h2", "80"), FINAL), "no fault affected"),
+        (run(KILLED, seen(4, "h1", "c0"), seen(5, "h1", "80"), FINAL), "no fault affected"),
+        (run(seen(1, "h1", "80", the=6), FINAL), "6 for 'the' at 1.0 s, but the final"),
+        (run(seen(1, "h1", "80", gone=1), FINAL), "1 for 'gone'"),
+        (run(FINAL, verdict="invalid"), "not match a serial recount"),
         (run(FINAL, Operation("work", "end", "j", 5, 8, FAIL, "it hangs")), "j: it hangs"),
         (run(FINAL, Operation("work", "settled", "", 8, 8, OK, ["h1: a rule"])), "h1: a rule"),
     ],
@@ -236,18 +242,18 @@ def test_what_came_along_can_be_played(path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("steps = [{at = 1, run = 'partitoin'}]", 'did you mean "partition"?'),
-        ("steps = [{at = 'x', run = 'heal'}]", "step 1: at = 'x': seconds"),
-        ("steps = [{at = 1}]", "step 1: at = SECONDS and run"),
-        ("steps = [{at = 1, run = 'wipe-redis'}]", "step 1: run = 'wipe-redis': .* add --yes"),
-        ("steps = [{at = 1, run = 'heal \"'}]", "step 1: .*: a quote is open"),
-        ("[steps]\nat = 1\nrun = 'heal'", r"write \[\[steps\]\]"),
-        ("steps = [{at = inf, run = 'heal'}]", "step 1: at = inf: seconds"),
-        ("", "x.toml: it is empty"),
-        ("seconds = 1\nsteps = [{at = 2, run = 'heal'}]", "not less than the last"),
-        ("workload = 'x'", "allowed are job, stream, map-reduce"),
-        ("step = 1", "x.toml: step: allowed are"),
-        ("=", "x.toml: "),
+        ("steps = [{at = 1, run = 'partitoin'}]", 'Did you mean "partition"?'),
+        ("steps = [{at = 'x', run = 'heal'}]", "step 1: 'at' .* seconds, got 'x'"),
+        ("steps = [{at = 1}]", "step 1: .*at = SECONDS and run"),
+        ("steps = [{at = 1, run = 'wipe-redis'}]", "step 1: .*'wipe-redis'.* Add --yes"),
+        ("steps = [{at = 1, run = 'heal \"'}]", "step 1: .*quote is missing"),
+        ("[steps]\nat = 1\nrun = 'heal'", r"with \[\[steps\]\]"),
+        ("steps = [{at = inf, run = 'heal'}]", "step 1: 'at' .* seconds, got inf"),
+        ("", "x.toml is empty"),
+        ("seconds = 1\nsteps = [{at = 2, run = 'heal'}]", "at least 2 .*last step"),
+        ("workload = 'x'", "'x'.* job, stream, map-reduce"),
+        ("step = 1", "x.toml: Unknown key 'step'"),
+        ("=", "x.toml .*TOML"),
     ],
 )
 def test_a_scenario_that_is_refused(text: str, said: str) -> None:
@@ -259,10 +265,10 @@ def test_a_scenario_that_is_refused(text: str, said: str) -> None:
     ("command", "said"),
     [
         ("kill-redis --host h9", 'no host "h9"'),
-        ("kill-redis --hots h1", "did you mean --host?"),
-        ("kill-worker --worker 7", "a whole number from 0 to 1"),
+        ("kill-redis --hots h1", "Did you mean --host?"),
+        ("kill-worker --worker 7", "between 0 and 1"),
         ("resume-worker --host h9", 'no host "h9"'),
-        ("heal --host h1", "--host: no such option"),
+        ("heal --host h1", "No such option: --host"),
     ],
 )
 def test_a_step_that_the_cluster_refuses(command: str, said: str) -> None:
@@ -270,7 +276,7 @@ def test_a_step_that_the_cluster_refuses(command: str, said: str) -> None:
     steps = (Step(2, "kill-worker --all"), Step(1, command))
     with pytest.raises(UsageError, match=re.escape(said)) as refused:
         rehearse("inventory.toml", Scenario("job", 2, steps), "x.toml")
-    assert str(refused.value).startswith(f"x.toml: step 2: run = {command!r}: ")
+    assert str(refused.value).startswith(f"x.toml, step 2: Cannot run {command!r}.")
 
 
 def test_the_smallest_part_that_fails() -> None:

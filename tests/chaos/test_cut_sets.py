@@ -73,9 +73,9 @@ def test_interrupted_it_leaves_nothing() -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--links", "h1:h9"], "--links 'h1:h9': allowed are h1:h1, h1:h2"),
-        (["--only", "0"], "--only 0: allowed is a whole number from 1 on"),
-        (["--report", "/nowhere/cuts.md"], "--report /nowhere/cuts.md: its folder"),
+        (["--links", "h1:h9"], "'h1:h9' in --links. Choose from h1:h1, h1:h2"),
+        (["--only", "0"], "--only must be at least 1, got 0"),
+        (["--report", "/nowhere/cuts.md"], "directory of --report /nowhere/cuts.md"),
         (["--name", "Not A Name"], "Not A Name"),
         (["--links", "h1:h1", "--classes"], "not allowed with"),
     ],
@@ -87,7 +87,7 @@ def test_wrong_usage(arguments: list[str], message: str) -> None:
     # Expect a message that says what is allowed, before anything is made
     assert process.returncode == 2
     assert message in err
-    assert "making" not in out or "Not A Name" in message
+    assert "creating" not in out or "Not A Name" in message
 
 
 def trial(verdict: str, reason: str = "", after: int = 5) -> Trial:
@@ -118,4 +118,4 @@ def test_a_failure_is_named_with_the_command_that_repeats_it() -> None:
     assert (
         page.count("scripts/cut_sets --links h1:h1,h2:h3") == page.count("--schedule s.toml") == 2
     )
-    assert "in the middle when the links were cut: 1" in page
+    assert "mid-job: 1" in page

@@ -51,7 +51,7 @@ def test_the_dashboard_pauses_and_resumes_a_program(
     """Expect no word of jobs, and the button of a fault to give way to the one that ends it."""
     with dashboard(cluster, tmp_path) as page:
         browser.get(page)
-        poll(lambda: browser.find_element(By.ID, "state").text == "all programs run")
+        poll(lambda: browser.find_element(By.ID, "state").text == "all programs are running")
         assert not browser.find_element(By.ID, "job").is_displayed()
 
         def find(run: str) -> webdriver.remote.webelement.WebElement:
@@ -62,7 +62,7 @@ def test_the_dashboard_pauses_and_resumes_a_program(
         assert not resume.is_displayed()
         pause.click()
         poll(resume.is_displayed)
-        assert browser.find_element(By.ID, "state").text == "some programs do not run"
+        assert browser.find_element(By.ID, "state").text == "some programs are not running"
         resume.click()
         poll(pause.is_displayed)
         assert browser.get_log("browser") == []

@@ -79,12 +79,12 @@ def test_sockets_made_inside_a_host_stay_there(
         with cluster.inside("h1"):
             pass
 
-    with pytest.raises(faultline.Error, match="begin the loop in the block"):
+    with pytest.raises(faultline.Error, match="loop inside the block"):
         asyncio.run(coroutine())
     with pytest.raises(ZeroDivisionError), cluster.inside("h1"):
         raise ZeroDivisionError
     assert os.readlink("/proc/thread-self/ns/net") == home
-    for host, reason in {"h2": "fab provision", "h9": "there are h1, h2"}.items():
+    for host, reason in {"h2": "fab provision", "h9": "'h9'.* h1, h2"}.items():
         with pytest.raises(faultline.Error, match=reason), cluster.inside(host):
             pass
 
@@ -109,7 +109,7 @@ def test_the_server_ends_with_its_program(written: TestCluster) -> None:
 def test_a_command_that_takes_too_long_is_ended(written: TestCluster) -> None:
     mark = f"FAULTLINE_MARK={unique_name()}"
     cluster = faultline.Cluster(written.path)
-    with pytest.raises(faultline.Error, match="no end after 2 s"):
+    with pytest.raises(faultline.Error, match="timed out after 2 s"):
         cluster.run("exec", f"exec env {mark} sleep 1000", timeout=2)
     poll(lambda: not marked(mark))
 

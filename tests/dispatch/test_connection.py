@@ -113,7 +113,9 @@ def test_fab_runs_a_task_on_hosts(cluster: TestCluster) -> None:
     assert typed(cluster, program, "-H", "h2,h1", "--", "basename", "$PWD") == "h2\nh1\n"
     # If one name is wrong, expect the task to run nowhere
     refusal = typed(cluster, FAB, "-H", "h1,db", "where", code=2)
-    assert refusal == f'no host "db" in {cluster.path}: allowed are h1, h2, h3\n'
+    assert f'no host "db" in {cluster.path}' in refusal
+    assert refusal.endswith("h1, h2, h3.\n")
+    assert refusal.count("\n") == 1
     assert "fab provision" in typed(cluster, FAB, "where", "-H", "h3", code=2)
 
 
@@ -124,7 +126,7 @@ def test_own_tasks_are_listed_and_cannot_replace_ours(tmp_path: Path) -> None:
     assert "--word" in typed(nowhere, FAB, "--help", "where")
     assert "--command" in typed(nowhere, FAB, "second", "--help")
     fabfile.write_text(fabfile.read_text().replace("second", "status"))
-    assert "rename your task" in typed(nowhere, FAB, "status", code=2)
+    assert "Rename your task" in typed(nowhere, FAB, "status", code=2)
 
 
 def test_options_of_run(cluster: TestCluster, c: Connection) -> None:
@@ -139,7 +141,7 @@ def test_options_of_run(cluster: TestCluster, c: Connection) -> None:
     assert asked.stdout.endswith("hello Ada\r\n")
     assert c.sudo("whoami", user="nobody").stdout == "nobody\n"
     assert c.local("pwd").stdout == f"{Path.cwd()}\n"
-    with pytest.raises(faultline.Error, match="no forwarded ports"):
+    with pytest.raises(faultline.Error, match="port forwarding"):
         c.forward_local(6379)
     with ThreadingGroup.from_connections(
         [c, faultline.Cluster(cluster.path).connection("h2")]

@@ -35,8 +35,7 @@ def test_a_command_takes_the_options_of_its_task(
     # Expect just that to be wrong
     assert ended.value.code == 2
     out, err = capsys.readouterr()
-    reasons = ("none.toml: no such file", "needed are --host", "--app is missing", "--runs")
-    reasons += ("name a submission", "no name")
+    reasons = ("none.toml does not exist", "Specify --host", "--app is missing", "--runs")
     assert any(reason in err for reason in reasons)
     assert json.loads(out)["error"]["kind"] in ("inventory", "usage")
 

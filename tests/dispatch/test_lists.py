@@ -33,13 +33,13 @@ def test_every_item_counts(command: str, option: str, value: Any, plain: Any) ->
     ("command", "options", "reason"),
     [
         ("destroy", {"limit": [], "yes": True}, "limit is an empty list"),
-        ("destroy", {"yes": "no"}, "yes is True or False, not 'no'"),
-        ("destroy", {}, "add yes=True"),
+        ("destroy", {"yes": "no"}, "yes must be True or False, got 'no'"),
+        ("destroy", {}, "Pass yes=True"),
         ("partition", {"isolate": iter(())}, "isolate is an empty list"),
         ("start_job", {"input": []}, "input is an empty list"),
-        ("top", {"job": ["a", "b"]}, "job takes one value, not 2"),
-        ("top", {"limit": timedelta(1)}, "limit cannot take"),
-        ("top", {"limt": 1}, "limt: no such option: there are job, limit"),
+        ("top", {"job": ["a", "b"]}, "job takes one value, got 2"),
+        ("top", {"limit": timedelta(1)}, "not a valid value for limit"),
+        ("top", {"limt": 1}, "option: limt.* job, limit"),
     ],
 )
 def test_a_value_that_would_mean_something_else_is_refused(

@@ -52,7 +52,7 @@ def test_split_size(typed: str, value: int | str) -> None:
 
 @pytest.mark.parametrize("typed", ["0", "0MB", "-1", "1.5MB", "8TB", "MB", "", "auto ", "8MB x"])
 def test_split_size_refused(typed: str) -> None:
-    with pytest.raises(UsageError, match=r"--split-size '.*': allowed is auto, or a size from 1B"):
+    with pytest.raises(UsageError, match=r"--split-size .*auto.* size between 1B.*got '"):
         option_values.SPLIT_SIZE.option("--split-size", typed)
 
 
@@ -63,7 +63,7 @@ def test_rows(typed: str, value: int) -> None:
 
 @pytest.mark.parametrize("typed", ["-1", "1.5", "ten", "", "1e3", "+1", "²"])
 def test_rows_refused(typed: str) -> None:
-    with pytest.raises(UsageError, match=r"--limit '.*': allowed is a whole number, 0 or more"):
+    with pytest.raises(UsageError, match=r"--limit .*integer of at least 0, got '"):
         option_values.ROWS.option("--limit", typed)
 
 
@@ -77,7 +77,7 @@ def test_every(typed: str, value: float) -> None:
 
 @pytest.mark.parametrize("typed", ["0", "-1", "inf", "nan", "soon", "", "1w", "1 h 2 m"])
 def test_every_refused(typed: str) -> None:
-    with pytest.raises(UsageError, match=r"--every '.*': allowed is a duration from 10ms to 24h"):
+    with pytest.raises(UsageError, match=r"--every .*between 10ms and 24h.*got '"):
         option_values.EVERY.option("--every", typed)
 
 
@@ -85,11 +85,9 @@ def test_words() -> None:
     assert option_values.TOKENIZER.option("--tokenizer", "tweets-csv") == "tweets-csv"
     assert option_values.PUBLISH.option("--publish", "all") == 0
     assert option_values.PUBLISH.option("--publish", "auto") == option_values.FIRST_WORDS
-    with pytest.raises(UsageError, match="'words': allowed is one of whitespace, letters, tweets"):
+    with pytest.raises(UsageError, match=r"whitespace, letters, tweets.*'words'"):
         option_values.TOKENIZER.option("--tokenizer", "words")
-    with pytest.raises(
-        UsageError, match="'0': allowed is auto, or all, or a whole number, 1 or more"
-    ):
+    with pytest.raises(UsageError, match=r"auto.*all.*at least 1, got '0'"):
         option_values.PUBLISH.option("--publish", "0")
 
 
@@ -103,23 +101,23 @@ def test_split_size_left_out_is_the_inventorys(
 
 def test_a_default_that_is_not_allowed_is_refused_as_well(tmp_path: Path) -> None:
     """Given an inventory that names a tokenizer there is not. Expect it to be found out here."""
-    with pytest.raises(UsageError, match="--tokenizer 'unheard-of'"):
+    with pytest.raises(UsageError, match=r"--tokenizer .*'unheard-of'"):
         job_request(inventory(tmp_path, 'tokenizer = "unheard-of"'), ["/x/*"])
 
 
 @pytest.mark.parametrize("typed", ["0", "2", "all", "1.0"])
 def test_a_quorum_is_a_number_of_replicas(typed: str, tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=r"--write-quorum '.*': allowed is a whole number from 1 "):
+    with pytest.raises(UsageError, match=r"--write-quorum .*integer between 1 .*got '"):
         job_request(inventory(tmp_path, ""), ["/x/*"], write_quorum=typed)
 
 
 @pytest.mark.parametrize(
     ("mode", "options", "message"),
     [
-        ("crdt", {"commit": "fcall"}, '--commit fcall: allowed with replication = "single" only'),
-        ("single", {"commit": "both"}, "'both': allowed is one of delta, fcall, pipeline, per-w"),
-        ("single", {"commit": "fcall", "publish": "10"}, "--publish 10: with --commit fcall the"),
-        ("single", {"commit": "delta", "update": True, "name": "j"}, "leave it out of --update"),
+        ("crdt", {"commit": "fcall"}, '--commit fcall requires replication = "single"'),
+        ("single", {"commit": "both"}, "delta, fcall, pipeline, per-word.*'both'"),
+        ("single", {"commit": "fcall", "publish": "10"}, "--publish 10 cannot .*--commit fcall"),
+        ("single", {"commit": "delta", "update": True, "name": "j"}, "--commit cannot .*--update"),
     ],
 )
 def test_a_variant_of_commit_is_refused(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -16,24 +17,22 @@ from tests.machine import needs_root
 CHECKOUT = Path(__file__).resolve().parents[2]
 
 WRONG = {
-    "strat-job": "strat-job: no such command, did you mean start-job?; see: fab -l",
-    "top --limt 3": "--limt: no such option, did you mean --limit?; see: fab --help top",
-    "top --limit": "--limit needs a value; see: fab --help top",
-    "top extra": "extra: top takes options only, such as --job extra; see: fab --help top",
-    "top --job a --job b": "--job is given twice; see: fab --help top",
-    "top --job --limit 3": "--job needs a value; see: fab --help top",
-    "start-job --input /etc/hosts /etc/fstab": "/etc/fstab: a file too many: the shell has"
-    " expanded a glob, or a name has a blank; put quotes around it, --input '/path/*.txt'"
-    "; see: fab --help start-job",
-    "--help unheard-of": "unheard-of: no such command; see: fab -l",
-    "--nosuch": "--nosuch: no such option; see: fab -l",
+    "strat-job": r"command: strat-job.* start-job\?.*fab -l",
+    "top --limt 3": r"option: --limt.* --limit\?.*fab --help top",
+    "top --limit": "--limit needs a value.*fab --help top",
+    "top extra": "'extra'.* --job extra.*fab --help top",
+    "top --job a --job b": "--job .* twice.*fab --help top",
+    "top --job --limit 3": "--job needs a value.*fab --help top",
+    "start-job --input /etc/hosts /etc/fstab": "/etc/fstab.* quotes .*fab --help start-job",
+    "--help unheard-of": "command: unheard-of[^?]*fab -l",
+    "--nosuch": "option: --nosuch[^?]*fab -l",
     # Fabric's own options must not be taken, and ignored.
-    "kill --hosts h2": "--hosts: no such option, did you mean --host?; see: fab --help kill",
-    "destroy --hosts h2": "--hosts: no such option, did you mean --limit?; see: fab --help destroy",
-    "pause --dry": "--dry: no such option, did you mean --dry-run?; see: fab --help pause",
-    "--hosts h2 verify": "-H: verify cannot be limited to some hosts; see: fab --help verify",
-    "top --host h1 -H h2": "-H and --host exclude each other: choose one; see: fab --help top",
-    "chaos --for 20": "--for: no such option, did you mean --duration?; see: fab --help chaos",
+    "kill --hosts h2": r"option: --hosts.* --host\?.*fab --help kill",
+    "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
+    "pause --dry": r"option: --dry.* --dry-run\?.*fab --help pause",
+    "--hosts h2 verify": "verify does not .* -H.*fab --help verify",
+    "top --host h1 -H h2": "-H and --host cannot.*fab --help top",
+    "chaos --for 20": r"option: --for.* --duration\?.*fab --help chaos",
 }
 
 
@@ -47,9 +46,10 @@ def test_wrong_usage(line: str, as_json: bool, capfd: pytest.CaptureFixture[str]
         program.run(["fab", "--search-root", str(CHECKOUT), *words])
     assert ended.value.code == 2
     out, err = capfd.readouterr()
-    assert err == f"{WRONG[line]}\n"
+    (message,) = err.splitlines()
+    assert re.search(WRONG[line], message)
     if "--json" in words:
-        assert json.loads(out) == {"error": {"kind": "usage", "message": WRONG[line]}}
+        assert json.loads(out) == {"error": {"kind": "usage", "message": message}}
     else:
         assert out == ""
 
@@ -59,7 +59,7 @@ def test_one_object_is_of_one_command(capfd: pytest.CaptureFixture[str]) -> None
     with pytest.raises(SystemExit) as ended:
         program.run(["fab", "--search-root", str(CHECKOUT), "top", "--json", "status"])
     assert ended.value.code == 2
-    assert "not top and status" in json.loads(capfd.readouterr().out)["error"]["message"]
+    assert "got top and status" in json.loads(capfd.readouterr().out)["error"]["message"]
 
 
 @needs_root
@@ -135,10 +135,10 @@ def test_fab_itself_and_a_script() -> None:
         ("help start-job", "--input=GLOB"),
         ("help kill-redis", "Alias for `kill --process redis`."),
         ("help partition", "--for=DURATION"),
-        ("slow-worker 50", "such as --cpu 50;"),
-        ("partition h2", "such as --isolate h2;"),
-        ("start-job /etc/hosts", "such as --input /etc/hosts;"),
-        ("count the", "such as --words the;"),
+        ("slow-worker 50", "mean --cpu 50?"),
+        ("partition h2", "mean --isolate h2?"),
+        ("start-job /etc/hosts", "mean --input /etc/hosts?"),
+        ("count the", "mean --words the?"),
     ],
 )
 def test_a_newcomer_is_helped(line: str, shown: str, capfd: pytest.CaptureFixture[str]) -> None:

@@ -38,7 +38,7 @@ def run_example(example: str, folder: Path) -> str:
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
     printed = run_pytest(folder)
-    assert "ended by itself" not in printed, printed
+    assert "exited unexpectedly" not in printed, printed
     return printed
 
 
@@ -46,9 +46,9 @@ def run_example(example: str, folder: Path) -> str:
     ("example", "said"),
     [
         ("etcd", "= 1 passed in"),
-        ("kv", "\ninvalid: no order explains"),
-        ("postgres", "\ninvalid: no order explains"),
-        ("sentinel", "\ninvalid: s has lost"),
+        ("kv", " operations on x are not linearizable\n"),
+        ("postgres", " operations on x are not linearizable\n"),
+        ("sentinel", "\ninvalid: s lost"),
     ],
 )
 def test_an_example(example: str, said: str, tmp_path: Path) -> None:
@@ -63,7 +63,7 @@ def test_only_a_power_cut_finds_a_missing_fsync(tmp_path: Path) -> None:
     printed = run_example("fsync", tmp_path)
     assert "FAILED test_fsync.py::test_power_cut_without_fsync" in printed, printed
     assert "= 1 failed, 2 passed" in printed, printed
-    assert re.search(r"\ninvalid: s has lost .*\n.* s  h1  add s 'h1-\d+'\n", printed), printed
+    assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", printed), printed
     (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
     assert "without power" in timeline.read_text()
 
@@ -85,7 +85,7 @@ def test_the_released_examples(tmp_path: Path, tmp_path_factory: pytest.TempPath
     assert list(tmp_path.glob("runs/etcd-*/samples.csv"))
     sections = re.findall(r"\n-+ (.+?) -+(?=\n)", printed)
     assert sections[:2] == [
-        "verdict, with times since the test's begin",
-        "faults since the test's begin",
+        "verdict (times are from the start of the test)",
+        "faults during the test",
     ]
     assert re.search(r" s  client_2 +write h3 \d+\n.* s  MainThread +read h3: None\n", printed)

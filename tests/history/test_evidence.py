@@ -53,39 +53,47 @@ WAITED = replace(done(2, "write", "late", UNKNOWN), ended=4)
         (
             pairs(range(1)) + dead(range(1, 1000)),
             {},
-            "the last 1,998 operations had no answer: down",
+            "the last 1,998 operations got no response: down",
         ),
-        (SOUND + dead(range(10, 13)), {}, "the last 6 operations had no answer"),
-        (SOUND + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads had no answer"),
-        ([EMPTY, done(0, "write", 0)], {}, "no read saw a change of x (1 tried)"),
+        (SOUND + dead(range(10, 13)), {}, "the last 6 operations got no response"),
+        (SOUND + pairs(range(10, 20), read=FAIL), {}, "the last 10 reads got no response"),
+        ([EMPTY, done(0, "write", 0)], {}, "no read observed an update to x (1 attempted)"),
         (
             [*SOUND, *(done(n, "add", n, UNKNOWN) for n in range(5)), done(11, "read_all", [])],
             {},
-            "no read saw a change of x (5 tried): down",
+            "no read observed an update to x (5 attempted): down",
         ),
         (
             [*SOUND, replace(EMPTY, of="y"), *(done(n, "write", n, key="y") for n in range(11))],
             {},
-            "no read saw a change of y (11 tried)",
+            "no read observed an update to y (11 attempted)",
         ),
-        (dead(range(2), client="b") + SOUND, {}, "client b never had an answer: down"),
-        ([done(0, "read", None, FAIL, "b"), *SOUND], {"clients": "ab"}, "client b never had"),
+        (dead(range(2), client="b") + SOUND, {}, "client b never got a response: down"),
+        ([done(0, "read", None, FAIL, "b"), *SOUND], {"clients": "ab"}, "client b never got"),
         (SOUND, {"clients": ["a", "b"]}, "client b recorded no operation"),
-        (dead(range(1), key="y") + SOUND, {}, "y never had an answer: down"),
-        (SOUND, {"faults": [fault(10, 11), fault(12, 12)]}, "every fault began after the last"),
-        (SOUND, {"faults": [fault(-5, -4), fault(10, 11)]}, "every fault began after the last"),
-        (SOUND + dead(range(10, 11)), {"faults": [fault(9.9, None)]}, "nothing was answered after"),
+        (dead(range(1), key="y") + SOUND, {}, "no operation on y got a response: down"),
+        (SOUND, {"faults": [fault(10, 11), fault(12, 12)]}, "first fault started after"),
+        (SOUND, {"faults": [fault(-5, -4), fault(10, 11)]}, "first fault started after"),
+        (SOUND + dead(range(10, 11)), {"faults": [fault(9.9, None)]}, "no operation succeeded"),
         (
             [*SOUND, WAITED, *dead(range(10, 16))],
             {"faults": [fault(2, 4), fault(9.9, None, "stopped")]},
-            "nothing was answered after the last fault began: h1 node stopped",
+            "succeeded after the last fault started (h1 node stopped",
         ),
         (SOUND, {"gaps": ["a child was not recorded"]}, "a child was not recorded"),
         # The `put` may explain the read, so nobody is accused.
-        ([*SOUND, done(10, "put", 0), done(11, "read", 0)], {}, "kind 'put' were left out (1)"),
-        (SOUND + LOST_SET, {"kinds": REGISTERS}, "s was left out, and is invalid: s has lost 1"),
-        (GOOD_SET, {"kinds": REGISTERS}, "there was no write or read or swap"),
-        ([replace(one, began=1, ended=1) for one in SOUND], {}, "the clock stood still"),
+        (
+            [*SOUND, done(10, "put", 0), done(11, "read", 0)],
+            {},
+            "1 operation of unknown kind 'put'",
+        ),
+        (
+            SOUND + LOST_SET,
+            {"kinds": REGISTERS},
+            "s was excluded from this check, but is invalid: s lost 1",
+        ),
+        (GOOD_SET, {"kinds": REGISTERS}, "no write, read or swap"),
+        ([replace(one, began=1, ended=1) for one in SOUND], {}, "the same timestamp"),
     ],
 )
 def test_too_little_evidence(
@@ -143,7 +151,7 @@ def test_faults_may_go_on_until_the_clients_end(began: float) -> None:
     faults = [fault(2, 4), fault(began, began, "killed")]
     verdict = judge([*SOUND, WAITED, *dead(range(10, 12))], faults=faults)
     assert verdict
-    assert str(verdict).endswith("ended too early to test the last fault: h1 node killed")
+    assert str(verdict).endswith("too early to test the last fault (h1 node killed)")
 
 
 def test_evidence_by_client_and_fault() -> None:
@@ -153,7 +161,7 @@ def test_evidence_by_client_and_fault() -> None:
     others = [done(2.2, "write", "no", FAIL, "b"), *dead(range(3, 4), client="b")]
     verdict = judge([*SOUND, *others, done(9.7, "read", 9, client="b")], faults=faults)
     assert str(verdict).splitlines() == [
-        "valid: all answers were possible; operations: 22",
+        "valid: no violations found in 22 operations",
         "  answered   refused  unanswered",
         "        20         0           0  a",
         "         1         1           2  b",

@@ -31,17 +31,17 @@ def test_what_other_languages_write() -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (line(kind="get"), "kind 'get' is none of write, read, swap, add, read_all"),
-        (line(began=START * 1e3, ended=START * 1e3), "divide milliseconds by 1,000"),
-        (line(began=START * 10**9, ended=START * 10**9), "divide nanoseconds by 1,000,000,000"),
-        (line(began=0.5), "began 0.5 is not in seconds since 1970"),
-        (line(ended=float("nan")), "a time is not finite"),
+        (line(kind="get"), "write, read, swap, add, read_all, got 'get'"),
+        (line(began=START * 1e3, ended=START * 1e3), "milliseconds, divide by 1,000"),
+        (line(began=START * 10**9, ended=START * 10**9), "nanoseconds, divide by 1,000,000,000"),
+        (line(began=0.5), "began.* since 1970, got 0.5"),
+        (line(ended=float("nan")), "must be finite"),
         (line(began="2027-01-15T08:00:00Z"), "got `str` - at `..began`"),
         (line(process=None), "got `null` - at `..process`"),
-        (json.dumps(LINE | {"val": 1}), "the write has no key `value`"),
+        (json.dumps(LINE | {"val": 1}), "write .*missing .*'value'"),
         ('{"process": "a"}', "missing required field `kind`"),
         (f"[{line()}]", "Expected `object`, got `array`"),
-        (line()[:-9], "no JSON object: .* at column"),
+        (line()[:-9], "Invalid JSON: .* at column"),
     ],
 )
 def test_a_line_that_would_be_misread(text: str, said: str) -> None:

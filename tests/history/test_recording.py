@@ -40,7 +40,7 @@ def test_what_no_client_hears_may_have_happened() -> None:
         ("read", "fail", "ConnectionResetError: "),
         ("write", "unknown", "ZeroDivisionError: division by zero"),
         ("swap", "fail", "it was 1"),
-        ("read", "fail", "the block set no value"),
+        ("read", "fail", "the block did not set a value"),
     ]
     assert history.judge_registers().verdict == "unknown"
     with history.read("x") as found:
@@ -52,10 +52,10 @@ def test_mistakes_of_a_client_are_named() -> None:
     history = faultline.History()
     with pytest.raises(json.JSONDecodeError) as raised, history.write("x", 1):
         json.loads("")
-    assert raised.value.__notes__[0].endswith("no_answer=json.decoder.JSONDecodeError")
+    assert raised.value.__notes__[0].endswith("no_answer=json.decoder.JSONDecodeError.")
     with history.write("x", 1), history.read("x"):
         pass
-    assert history.judge().reason.endswith("no read of it succeeded: the block set no value")
+    assert history.judge().reason.endswith("never read successfully: the block did not set a value")
 
 
 def test_a_lost_write_is_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -82,9 +82,9 @@ def test_a_lost_write_is_shown(tmp_path: Path, caplog: pytest.LogCaptureFixture)
 @pytest.mark.parametrize(
     ("value", "verdict"),
     [
-        (b"5", "valid: all answers were possible; operations: 2"),
-        (5, 'invalid: x had 5, which nobody had written: "5" is of another type'),
-        ("6", 'invalid: x had "6", which nobody had written'),
+        (b"5", "valid: no violations found in 2 operations"),
+        (5, 'invalid: x held 5, which had not been written ("5" has a different type)'),
+        ("6", 'invalid: x held "6", which had not been written'),
     ],
 )
 def test_a_value_of_another_type(value: object, verdict: str) -> None:
@@ -125,13 +125,13 @@ def test_sets_keep_what_was_added() -> None:
                 found.value = last
         return repr(history.judge_sets())
 
-    assert judged(set(range(7))) == "valid: all answers were possible; operations: 9"
+    assert judged(set(range(7))) == "valid: no violations found in 9 operations"
     assert judged(set(range(8))).startswith("valid")
     assert judged({0, 1, 2, 3, 5, 6, 7}) == (
-        "invalid: orders has lost 1 of 7 acknowledged elements, such as 4,"
-        " and has 1 that are not acknowledged"
+        "invalid: orders lost 1 of 7 acknowledged elements, including 4,"
+        " and contains 1 unacknowledged element"
     )
-    assert judged(set(range(9))) == "invalid: orders has 8, which nobody added"
+    assert judged(set(range(9))) == "invalid: orders contains 8, which had not been added"
     assert judged(None) == "unknown: orders was not read after its last add"
     assert judged(None, elements=range(0)) == "unknown: there was nothing to compare"
 
@@ -139,10 +139,10 @@ def test_sets_keep_what_was_added() -> None:
 @pytest.mark.parametrize(
     ("changed", "said"),
     [
-        ({"ended": 0}, "it ended before it began"),
+        ({"ended": 0}, "ended before it began"),
         ({"ended": "2"}, "Expected `float`, got `str` - at `..ended`"),
-        ({"result": "OK"}, "result 'OK' is none of"),
-        ({"kind": "swap"}, "the value of a swap"),
+        ({"result": "OK"}, "result.* got 'OK'"),
+        ({"kind": "swap"}, "value of a swap"),
     ],
 )
 def test_a_line_that_is_refused(changed: dict[str, object], said: str) -> None:

@@ -70,10 +70,10 @@ def test_different_values(written: Any, found: Any) -> None:
     [
         ([("write", object()), ("read", object())], "which cannot be compared"),
         ([("add", [object()]), ("read_all", [[object()]])], "which cannot be compared"),
-        ([("write", 1), ("read", b"1")], "the number 1, and read as text"),
-        ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5, and read as text"),
-        ([("add", 1), ("read_all", 1)], "a read of x gave 1"),
-        ([("add", "ab"), ("read_all", "ab")], "a read of x gave 'ab'"),
+        ([("write", 1), ("read", b"1")], "the number 1 was written to x but read"),
+        ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5 was written to x but read"),
+        ([("add", 1), ("read_all", 1)], "a read of x returned 1"),
+        ([("add", "ab"), ("read_all", "ab")], "a read of x returned 'ab'"),
     ],
 )
 def test_values_that_cannot_be_compared(steps: list[tuple[Any, ...]], reason: str) -> None:
@@ -100,10 +100,13 @@ def test_the_last_read_of_each_client_counts() -> None:
 @pytest.mark.parametrize(
     ("steps", "said"),
     [
-        ([("add", 1), ("read_all", [1, 1, 1])], "x has 3 copies of 1, more than were added"),
+        ([("add", 1), ("read_all", [1, 1, 1])], "x contains 3 copies of 1, more than were added"),
         ([("add", 1, FAIL), ("read_all", [1])], "add x 1 (refused)"),
-        ([("read_all", [1]), ("add", 1), ("read_all", [1])], "x has 1, which nobody added"),
-        ([("add", 1), ("read_all", None)], "x has lost 1 of 1"),
+        (
+            [("read_all", [1]), ("add", 1), ("read_all", [1])],
+            "x contains 1, which had not been added",
+        ),
+        ([("add", 1), ("read_all", None)], "x lost 1 of 1"),
     ],
 )
 def test_a_wrong_set(steps: list[tuple[Any, ...]], said: str) -> None:

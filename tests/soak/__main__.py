@@ -94,7 +94,7 @@ def main() -> int:
                 play(TestCluster(own.inventory), rng)
         except Exception as error:
             file = own.inventory.with_name("scenario.toml")
-            findings = [f"{error}\nagain: fab chaos --inventory {own.inventory} --schedule {file}"]
+            findings = [f"{error}\nreplay: fab chaos --inventory {own.inventory} --schedule {file}"]
             own.keeps_files, own.keeps_hosts = True, given.keep
     if not (findings and given.keep):
         findings += [f"left behind by destroy: {left}" for left in leftovers(name)]

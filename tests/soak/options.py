@@ -1,4 +1,4 @@
-"""The options of scripts/soak. With the standard library alone: `--help` installs nothing."""
+"""Options for scripts/soak. Uses only the standard library, so `--help` needs no setup."""
 
 from __future__ import annotations
 
@@ -7,26 +7,27 @@ import argparse
 EPILOG = """example:
   scripts/soak --seconds 3600 --seed 7
 
-Each round draws a scenario, which `fab chaos` plays and judges. Between rounds a job is updated,
-and a host may be replaced. At the end the cluster is destroyed, and nothing of it may be left.
+Each round generates a random scenario and runs it with `fab chaos`. Between
+rounds, a job is updated and a host may be replaced. Finally, the cluster is
+destroyed and the machine is checked for leftovers.
 
-exit codes: 0 no finding; 1 a finding: a wrong count, a job that was not done in time, a command
-that failed, or something left behind; 2 wrong usage."""
+exit codes:
+  0  no problems found
+  1  a wrong count, a job timeout, a failed command or a leftover resource
+  2  usage error"""
 
 
 def options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="scripts/soak",
-        description="Jobs and faults by chance on a cluster of its own; every count is verified.",
+        description="Run random jobs and faults on a temporary cluster, and verify every count.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
     )
-    parser.add_argument("--seconds", type=int, default=600, help="how long (default: 600)")
-    parser.add_argument("--seed", type=int, help="makes the same choices again (default: any)")
-    parser.add_argument(
-        "--keep", action="store_true", help="after a finding, leave the cluster as it is"
-    )
+    parser.add_argument("--seconds", type=int, default=600, help="How long to run (default: 600).")
+    parser.add_argument("--seed", type=int, help="Random seed, for reproducible runs.")
+    parser.add_argument("--keep", action="store_true", help="Keep the cluster after a failure.")
     return parser.parse_args()
 
 

@@ -111,9 +111,9 @@ def test_a_client_that_hangs_is_ended(
         poll((tmp_path / "child").exists)
     assert [(one.value, one.result, one.error) for one in operations(history)] == [
         ("h2-0", "ok", ""),
-        ("h2-1", "unknown", "its client was ended"),
+        ("h2-1", "unknown", "the client was killed"),
     ]
-    assert "client h2 was ended after 0.5 s" in caplog.text
+    assert "client h2 hung and was killed after 0.5 s" in caplog.text
     assert re.search(r'test_clients.py", line \d+ in hangs', caplog.text)
     child = int((tmp_path / "child").read_text())
 
@@ -141,7 +141,7 @@ def test_a_client_whose_one_operation_has_no_answer(cluster: faultline.Cluster) 
     assert history.run
     kept = json.loads((history.run / "verdict.json").read_text())
     assert (
-        kept["reason"] == history.judge().reason == "client h2 never had an answer: TimeoutError: "
+        kept["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError: "
     )
 
 
@@ -153,10 +153,10 @@ def test_a_mistake_of_a_client_fails_the_block(cluster: faultline.Cluster) -> No
 
     with pytest.raises(faultline.Error) as raised, cluster.clients(divides):
         pass
-    assert str(raised.value).startswith("client h2 failed:\nTraceback")
+    assert str(raised.value).startswith("Client h2 failed:\nTraceback")
     assert '1 / (host.name == "h1")' in str(raised.value)
     assert str(raised.value).endswith("ZeroDivisionError: division by zero")
-    idle = pytest.raises(faultline.Error, match="no operation of h1, h2 is in the history")
+    idle = pytest.raises(faultline.Error, match="No operations were recorded by h1, h2")
     with idle, cluster.clients(lambda history, host: None):
         pass
 
@@ -165,10 +165,10 @@ def test_what_is_refused_before_a_client_starts(cluster: faultline.Cluster) -> N
     lock = threading.Lock()
     for function, options, said in (
         (adds, {"hosts": ["h3"]}, "h3"),
-        (adds, {"rate": 0}, "rate '0': allowed is"),
-        (lambda host: None, {}, "a function of history and host"),
-        (lambda history, host: (yield), {}, "loops over history.values()"),
-        (lambda history, host: lock, {}, "make connections inside its function"),
+        (adds, {"rate": 0}, "rate must be .*, got '?0"),
+        (lambda host: None, {}, "function .*history, host"),
+        (lambda history, host: (yield), {}, "generator.* history.values"),
+        (lambda history, host: lock, {}, "connections inside the client function"),
     ):
         with pytest.raises(faultline.Error, match=said), cluster.clients(function, **options):
             pass

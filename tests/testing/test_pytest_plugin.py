@@ -68,7 +68,7 @@ def test_each_test_gets_a_sound_cluster(tmp_path: Path) -> None:
     done = run_pytest(tmp_path)
     assert done.returncode == pytest.ExitCode.INTERRUPTED, done.stdout + done.stderr
     assert "1 failed, 1 passed" in done.stdout
-    report = done.stdout.partition("faults since the test's begin")[2]
+    report = done.stdout.partition("faults during the test")[2]
     assert re.search(r"\n\d\.\d+ s  h1 node: killed by SIGKILL\n", report), done.stdout
     assert re.search(r"\n\d\.\d+ s  h1: no packets from h2, until \d", report), done.stdout
     assert "SIGSTOP" not in report
@@ -106,7 +106,7 @@ def test_faults_come_too_late(faultline_cluster):
         use(faultline_cluster, history, "h1")
     assert history.judge()
     faultline_cluster.kill(host="h1")
-    assert "unknown: every fault began after the last operation" in repr(history.judge())
+    assert "unknown: the first fault started after the last operation" in repr(history.judge())
 
 @store
 def test_inside_is_forgotten(faultline_cluster):
@@ -115,7 +115,7 @@ def test_inside_is_forgotten(faultline_cluster):
         redis.Redis(faultline_cluster.addresses["h2"], retry=None).set("x", "b")
     with faultline_cluster.inside("h1"):
         use(faultline_cluster, history, "h1")
-    assert "unknown: 198.18.0.2 is h2: connect in" in repr(history.judge())
+    assert "unknown: h2 (198.18.0.2) is only reachable" in repr(history.judge())
 
 @store
 def test_a_program_dies(faultline_cluster):
@@ -143,6 +143,8 @@ def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: 
     (tmp_path / "tests/test_thin.py").write_text(THIN)
     done = run_pytest(tmp_path)
     assert "= 4 passed" in done.stdout, done.stdout + done.stderr
-    assert done.stdout.count("a program ended by itself") == 1, done.stdout
-    assert re.search(r"itself:\n +[\d.]+ s  h2 redis: ended by SIGKILL", done.stdout), done.stdout
+    assert done.stdout.count("A program exited unexpectedly") == 1, done.stdout
+    assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", done.stdout), (
+        done.stdout
+    )
     assert not Path("/var/lib/faultline", name).exists()

@@ -131,7 +131,7 @@ def test_a_register_begins_with_an_empty_value(start: object) -> None:
     assert judge(in_turn(*calls, ("read", start))).verdict == "invalid"
 
 
-NO_ORDER = "no order explains these"
+NO_ORDER = "these "
 
 
 @pytest.mark.parametrize(
@@ -145,28 +145,28 @@ NO_ORDER = "no order explains these"
         ([("write", 1, UNKNOWN), ("read", 1), ("write", 2), ("read", 1)], NO_ORDER, [0, 1, 2, 3]),
         (
             [("read", 7), ("write", 1), ("read", 1)],
-            "x had 7, which nobody had written: if it began with that value, record it as a write",
+            "x held 7, which had not been written (if it is the initial value, record it as a",
             [0],
         ),
-        ([("read", 7), ("write", 7)], "x had 7, which nobody had written: if it began", [0, 1]),
+        ([("read", 7), ("write", 7)], "x held 7, which had not been written (if it is", [0, 1]),
         (
             [("write", 1), ("write", 2, FAIL), ("read", 2)],
-            "x had 2, which only a write that failed had written",
+            "x held 2, which was only written by a failed write",
             [1, 2],
         ),
         (
             [("write", 1), ("swap", [5, 2], FAIL), ("swap", [2, 3])],
-            "x had 2, which only a swap that failed had written",
+            "x held 2, which was only written by a failed swap",
             [1, 2],
         ),
         (
             [("write", 1), ("read", "1")],
-            'x had "1", which nobody had written: 1 is of another type',
+            'x held "1", which had not been written (1 has a different type',
             [0, 1],
         ),
         (
             [("write", "0"), ("read", 0)],
-            'x had 0, which nobody had written: "0" is of another type',
+            'x held 0, which had not been written ("0" has a different type',
             [0, 1],
         ),
     ],
@@ -195,7 +195,7 @@ def test_the_time_ends_at_any_point(writes: int, monkeypatch: pytest.MonkeyPatch
         assert verdict is not None
         found.append((verdict.verdict, len(verdict.witness)))
         if verdict.verdict == "unknown":
-            assert verdict.reason.startswith("the time was too short for the")
+            assert verdict.reason.startswith("ran out of time")
         else:
             assert not is_explained(operations, verdict.witness)
         looks = clock() - 1
@@ -210,4 +210,4 @@ def test_the_time_ends_at_any_point(writes: int, monkeypatch: pytest.MonkeyPatch
 def test_a_search_without_memory_accuses_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(walk, "MEMORY", 2000)
     verdict = judge_register("x", simulated.history(1000, 10, 0, 20), math.inf)
-    assert repr(verdict).startswith("unknown: the memory was too small for the 1,000 operations")
+    assert repr(verdict).startswith("unknown: ran out of memory while checking 1,000 operations")
