@@ -1,6 +1,7 @@
-"""Every command, for Fabric: `fab -l` lists them, `fab --help NAME` explains one.
+"""Expose faultline's commands to Fabric.
 
-Add tasks of your own below, with Fabric's `@task`: `fab -H h1,h2 NAME` runs one on these hosts.
+Run `fab -l` to list them, or `fab help NAME` for details. You can add your own tasks below with
+Fabric's `@task`, and run them on selected hosts with `fab -H h1,h2 NAME`.
 """
 
 from faultline import program

@@ -1,9 +1,12 @@
-"""Break a cluster on purpose, and check that it stays correct. Runs on the controller.
+"""Break a cluster on purpose and check that it stays correct.
 
-cluster = faultline.Cluster("inventory.toml")
-with cluster.partition(isolate="h3"):
-    cluster.start_job(input="/data/**/*.txt")
-cluster.verify()
+This package runs on the controller. Use `Cluster` to run jobs and inject faults, and `History` to
+record and check client operations. A command that fails raises `Error`. For example::
+
+    cluster = faultline.Cluster("inventory.toml")
+    with cluster.partition(isolate="h3"):
+        cluster.start_job(input="/data/**/*.txt")
+    cluster.verify()
 """
 
 import sys
@@ -23,11 +26,11 @@ _MODULES = {
     "Error": "faultline.tasks.command",
     "History": "faultline.history.recording",
 }
-sys.meta_path.append(MovedModules())  # last, so that it is asked only for modules that are missing
+sys.meta_path.append(MovedModules())  # last, so that it only handles modules that were not found
 
 
 def __getattr__(name: str) -> object:
-    """Import a name at its first use: importing all of them is slow."""
+    """Import public names lazily, to keep `import faultline` fast."""
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     value = globals()[name] = getattr(import_module(_MODULES[name]), name)

@@ -1,4 +1,4 @@
-"""`faultline`, and `python -m faultline`: the commands of `fab`, in any folder."""
+"""Entry point for `faultline` and `python -m faultline`, which work from any directory."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from provision.build.extras import install_command
 
 def main() -> None:
     try:
-        from faultline.program import run  # noqa: PLC0415 - what hosts need is less
+        from faultline.program import run  # noqa: PLC0415 - needs the optional "control" extra
     except ModuleNotFoundError as error:
         sys.stderr.write(f"{error.name} is not installed. Run:\n{install_command('control')}\n")
         sys.exit(2)

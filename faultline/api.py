@@ -1,4 +1,4 @@
-"""`import faultline`: a cluster whose methods are the commands that people type."""
+"""The public Python API, which exposes every command as a method of `Cluster`."""
 
 from __future__ import annotations
 
@@ -31,11 +31,22 @@ if TYPE_CHECKING:
 
 
 class Cluster(CoreCluster, StudyCommands):
-    """The cluster of an inventory file, by default the one that `fab` takes.
+    """A cluster described by an inventory file.
 
-    Each command is a method, and each option a parameter: `slow_worker(cpu=50, for_="2m")`. It
-    returns the object that the command prints with `--json`, and raises Error if the exit code is
-    not 0. `with` ends a fault with the block: `with cluster.partition(isolate="h3"): ...`.
+    If you do not pass an inventory, the default is the same as for `fab`.
+
+    Every command is available as a method, with its options as keyword arguments. Options that are
+    Python keywords take a trailing underscore::
+
+        cluster.slow_worker(cpu=50, for_="2m")
+
+    A method returns the data that the command prints with `--json`, and raises `Error` if the
+    command would exit with a non-zero code.
+
+    Use a fault as a context manager to heal it at the end of the block::
+
+        with cluster.partition(isolate="h3"):
+            ...
     """
 
     @cached_property
@@ -47,11 +58,14 @@ class Cluster(CoreCluster, StudyCommands):
 
     @property
     def addresses(self) -> dict[str, str]:
-        """The hosts' addresses by name: {"h1": "198.18.0.1", ...}."""
+        """A mapping of host names to addresses, such as {"h1": "198.18.0.1"}."""
         return {host.name: host.address for host in self._inventory.hosts}
 
     def connection(self, host: str) -> Connection:
-        """Return a host's `fabric.Connection`. Raises Error if the inventory has no such host."""
+        """Return a `fabric.Connection` for running commands and transferring files on a host.
+
+        Raises Error if the host is not in the inventory.
+        """
         from faultline.dispatch.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
 
         return Connection(self._inventory, host)
@@ -66,12 +80,27 @@ class Cluster(CoreCluster, StudyCommands):
         no_answer: NoAnswer = (),
         timeout: float = 20,
     ) -> AbstractContextManager[Clients]:
-        """Run `function(history, host)` in a process on each host, for the length of the block.
+        """Run client processes on the hosts for the duration of a `with` block.
 
-        The function loops over `history.values()`, at most ``rate`` times a second. The block
-        begins after each client's first round, and yields the history of all. At its end, clients
-        have ``timeout`` seconds to leave their loops, as many for the rest, and are then killed.
-        ``no_answer`` is as for `History`. Raises Error if a client fails, with its traceback.
+        The block starts once every client has completed one iteration. The context manager yields
+        the combined history of all clients::
+
+            with cluster.clients(client) as history:
+                cluster.kill(host="h2")
+                time.sleep(3)
+            assert history.judge()
+
+        - ``function``: called as `function(history, host)` in each client process. It should loop
+          over `history.values()` and record its operations.
+        - ``hosts``: the hosts to run clients on (default: all).
+        - ``per_host``: the number of clients on each host.
+        - ``rate``: the maximum number of iterations per second for each client.
+        - ``no_answer``: additional exception types that indicate a missing response. See `History`.
+        - ``timeout``: how many seconds clients get to leave their loops when the block exits. They
+          get the same time again for any final reads. Clients that take longer are killed.
+
+        Raises Error if the hosts are remote, or if a client fails. In the latter case, the message
+        includes the client's traceback.
         """
         __tracebackhide__ = True
         from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
@@ -98,10 +127,13 @@ class Cluster(CoreCluster, StudyCommands):
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:
-        """Have the sockets that this thread makes in the block belong to a host's network.
+        """Create this thread's sockets in a host's network for the duration of a `with` block.
 
-        They go on working after the block, in any thread. A library's own threads and pools stay
-        where they began: `clients` has no such limit. Raises Error if the host is not in sight.
+        The sockets remain usable after the block, from any thread. Threads and thread pools that
+        were started earlier are not affected, so use `clients` for libraries that rely on them.
+
+        Raises Error if the host is unknown or remote, if its namespace cannot be entered, or if an
+        event loop is running in this thread.
         """
         __tracebackhide__ = True  # pytest then shows the caller's line
         hosts, asyncio = self._inventory, sys.modules.get("asyncio")
@@ -114,11 +146,11 @@ class Cluster(CoreCluster, StudyCommands):
             raise Error(f"{host} is a remote machine. Use ssh to run your program there.")
         if host not in self.addresses:
             raise Error(f"Unknown host {host!r}. Choose from {', '.join(self.addresses)}.")
-        if not abilities(hosts).has_namespace:  # all hosts are in this program's network
+        if not abilities(hosts).has_namespace:  # the hosts already share this process's network
             yield
             return
         namespace = NAMESPACES / hosts.namespace(hosts.host(host))
-        command_process.start()  # not inside the host
+        command_process.start()  # the fork server must start outside the host's network
         with ExitStack() as stack:
             try:
                 stack.enter_context(host_network.inside(namespace))

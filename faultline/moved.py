@@ -1,4 +1,4 @@
-"""Keep the earlier import paths of the result types, and of `python -m` entries, working."""
+"""Keep old import paths and `python -m` entry points working."""
 
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
@@ -22,6 +22,7 @@ MOVED = {
     "faultline.control.status.gathering": "faultline.observe.status.gathering",
     "faultline.control.verify": "faultline.counts.comparison",
     "faultline.grader.sandbox_main": "faultline.grader.sandbox.__main__",
+    "faultline.history.judges": "faultline.history.checker",
 }
 FORWARD = """
 import importlib, runpy, sys
@@ -33,7 +34,7 @@ else:
 
 
 class MovedModules:
-    """An importer that forwards each old name to its new one. The old packages are empty."""
+    """An importer that redirects old module names. Their parent packages are imported as empty."""
 
     def find_spec(self, name: str, *_: object, **__: object) -> ModuleSpec | None:
         is_package = name.startswith("faultline.") and any(o.startswith(f"{name}.") for o in MOVED)

@@ -1,7 +1,7 @@
-"""The program around the commands: `fab`, and `faultline`, which runs in any folder.
+"""The command-line program behind `fab` and `faultline`.
 
-If Fabric's own program cannot parse a command line, it prints one line and exits with code 1. This
-one exits with code 2, as for other wrong usage, prints a suggestion, and a JSON object with --json.
+When Fabric cannot parse a command line, it prints a brief error and exits with code 1. This program
+treats that like any other usage error: it suggests a fix, honors --json and exits with code 2.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ Break a cluster on purpose and check that its counts stay exact:
 
 
 class Program(main.Fab):  # type: ignore[misc]
-    """Fabric's program with errors of our own."""
+    """Fabric's command-line program, with faultline's help and error handling."""
 
     def parse_core_args(self) -> None:
         with self._usage_errors():
@@ -66,7 +66,7 @@ class Program(main.Fab):  # type: ignore[misc]
             raise Exit(code=_refuse(message, as_json=True))
 
     def _add_own_tasks(self) -> None:
-        """Add the user's tasks: Fabric overlooks them in a fabfile that has a `namespace`."""
+        """Register the user's tasks, which Fabric ignores when a fabfile defines `namespace`."""
         fabfile = sys.modules.get(self.args.collection.value or "fabfile")
         for own in getattr(fabfile, "__dict__", {}).values():
             if isinstance(own, Task):
@@ -76,7 +76,7 @@ class Program(main.Fab):  # type: ignore[misc]
                 self.collection.add_task(own)
 
     def _parse_commands(self) -> None:
-        """After one of our commands, only --help and -H are Fabric's options."""
+        """Parse faultline commands. The only Fabric options allowed after them are --help and -H."""
         help = next(argument for argument in self.core_args() if argument.name == "help")
         fabrics = ParserContext(args=[help, Argument("H")])
         self.parser = Parser(self.collection.to_contexts(), fabrics)
@@ -84,7 +84,7 @@ class Program(main.Fab):  # type: ignore[misc]
         end = typed.index("--") if "--" in typed else len(typed)
         words = marked(typed[end - len(self.core.unparsed) :], self.parser.contexts.values())
         if words[1:2] in (["--help"], ["-h"]):
-            # Invoke would take it for the value of an option that needs no name.
+            # Invoke would treat the flag as a positional argument.
             self.args.help.value, words = words[0], []
         elif words[:1] == ["help"]:
             self.args.help.set_value(words[1] if words[1:] else True, cast=False)
@@ -99,7 +99,7 @@ class Program(main.Fab):  # type: ignore[misc]
                 self._pass_on_hosts(task)
 
     def execute(self) -> None:
-        """Run each of our commands once, and the user's tasks on each of their hosts."""
+        """Run faultline commands once, and user-defined tasks once per host."""
         calls = [(str(task.name), unmarked(task.as_kwargs)) for task in self.tasks]
         groups = [(ours, [*of]) for ours, of in groupby(calls, lambda call: call[0] in COMMANDS)]
         if self.core.remainder and any(ours for ours, _ in groups):
@@ -113,8 +113,11 @@ class Program(main.Fab):  # type: ignore[misc]
                 connection.Executor(self.collection, self.config, self.core).execute(*group)
 
     def _pass_on_hosts(self, task: ParserContext) -> None:
-        """Give the hosts of Fabric's -H to a command of ours. Raises ParseError if it takes none,
-        and for Fabric's --dry, which would have no effect."""
+        """Pass the hosts from Fabric's -H option to a faultline command.
+
+        Raises ParseError if the command does not accept hosts. Also rejects Fabric's --dry, which
+        would otherwise be silently ignored.
+        """
         if self.args.dry.value:
             raise ParseError("No idea what '--dry' is!", task)
         if (hosts := self.args.hosts.value) is None:
@@ -136,7 +139,7 @@ class Program(main.Fab):  # type: ignore[misc]
         print(f"faultline {version()}")
 
     def print_help(self) -> None:
-        """Print the first commands to type, and the names of all by group, on one screen."""
+        """Print a one-screen overview with a quick start and the names of all commands."""
         print(with_program_name(FIRST_COMMANDS))
         for group in GROUPS:
             names = " ".join(command.name for command in commands_of(group))
@@ -144,7 +147,7 @@ class Program(main.Fab):  # type: ignore[misc]
         print(f"\nRun `{self.binary} -l` for summaries, or `{self.binary} help NAME` for details.")
 
     def print_task_help(self, name: str) -> None:
-        """Print a command's text, and its options with the kinds of their values."""
+        """Print a command's description and options."""
         if name not in COMMANDS:  # a task that the user has added to the fabfile
             super().print_task_help(name)
             return
@@ -165,7 +168,7 @@ class Program(main.Fab):  # type: ignore[misc]
         self.print_columns(rows)
 
     def list_flat(self) -> None:
-        """Print the commands by group, a line each."""
+        """Print a one-line summary of each command, grouped by topic."""
         for group in GROUPS:
             print(f"{group.__doc__}:")
             for command in commands_of(group):
@@ -198,27 +201,27 @@ def _refuse(message: str, *, as_json: bool) -> int:
 
 
 def commands() -> Collection:
-    """Return every command of `faultline.Cluster` as a task of Fabric."""
+    """Return all commands as a collection of Fabric tasks."""
     return Collection(*map(task_of, COMMANDS.values()))
 
 
 def _prepare() -> None:
     exit_on_broken_pipe()
-    gc.freeze()  # the collector need not visit Fabric's modules again, above all at the exit
-    # A notebook sets its own backend for all that it starts. matplotlib refuses it there.
+    gc.freeze()  # skip Fabric's modules in later collections, especially the one at exit
+    # Notebooks export a backend that matplotlib rejects in their subprocesses.
     os.environ.pop("MPLBACKEND", None)
 
 
 def install() -> None:
-    """Turn Fabric's running program, which is loading the fabfile, into a `Program`."""
+    """Turn the running Fabric program into a `Program`. Called while the fabfile is loading."""
     _prepare()
     main.program.__class__ = Program
 
 
 def run() -> None:
-    """Run `faultline`, which has the same commands as `fab`, in any folder.
+    """Run the `faultline` program, which provides the `fab` commands from any directory.
 
-    In a checkout the program's name is `fab`, unless the user typed `faultline`.
+    In a source checkout, messages refer to it as `fab` unless it was invoked as `faultline`.
     """
     is_installed = not IN_CHECKOUT or os.path.basename(sys.argv[0]) == "faultline"
     name = "faultline" if is_installed else "fab"

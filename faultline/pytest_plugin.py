@@ -1,6 +1,7 @@
-"""The pytest fixture `faultline_cluster`: the cluster of an inventory, sound before each test.
+"""A pytest plugin whose `faultline_cluster` fixture gives each test a healthy cluster.
 
-pytest loads this module at each start, so all else is imported when a test uses the fixture.
+pytest loads this module on every run, so the rest of faultline is imported only when a test uses
+the fixture.
 """
 
 from __future__ import annotations
@@ -36,14 +37,14 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> str | None:
-    """Name the inventory, which FAULTLINE_INVENTORY does not change."""
+    """Show the configured inventory, which takes precedence over FAULTLINE_INVENTORY."""
     name = config.getini(INVENTORY)
     return f"{INVENTORY}: {name}" if name else None
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Have `pytest -n 4 --dist loadgroup` keep the cluster's tests in one process."""
+    """Group the cluster tests so that `pytest --dist loadgroup` runs them in one process."""
     if config.pluginmanager.hasplugin("xdist"):
         for item in items:
             if FIXTURE in getattr(item, "fixturenames", ()):
@@ -63,10 +64,11 @@ def _faultline_clusters() -> Iterator[Clusters]:
 def faultline_cluster(
     _faultline_clusters: Clusters, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
-    """The cluster of the inventory that `faultline_inventory` names, a `faultline.Cluster`.
+    """Provide a running `faultline.Cluster`.
 
-    Before each test all faults end, and your own programs start anew with empty folders. After it,
-    an exit of one that no fault caused is a warning.
+    Select the inventory with the `faultline_inventory` marker or ini option. Before each test, all
+    faults are healed and your programs are restarted with empty directories. After the test, a
+    warning is issued if any of your programs exited unexpectedly.
     """
     request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
     with session.test() as cluster:
@@ -80,7 +82,7 @@ def faultline_cluster(
 
 
 def _inventory(request: pytest.FixtureRequest) -> Path | None:
-    """Return the inventory that the test's marker names, or else pytest's configuration."""
+    """Return the inventory path from the test's marker, falling back to pytest's configuration."""
     config = request.config
     if marker := request.node.get_closest_marker(INVENTORY):
         if len(marker.args) != 1 or not isinstance(marker.args[0], str | os.PathLike):
@@ -100,7 +102,7 @@ def _inventory(request: pytest.FixtureRequest) -> Path | None:
 def pytest_runtest_makereport(
     item: pytest.Item,
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Begin the report of a failed test with the verdict, the faults and the programs' logs."""
+    """Add the verdict, faults and program logs to the report of a failed test."""
     report = yield
     session = item.stash.get(USED, None)
     if session and report.failed and report.when != "teardown":

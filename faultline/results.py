@@ -1,4 +1,4 @@
-"""The types of the results that the methods of `faultline.Cluster` return (docs/python.md)."""
+"""The result types returned by `faultline.Cluster` methods. See docs/python.md."""
 
 from faultline.chaos.commands import Checked, Judgements
 from faultline.counts.comparison import Verdict

@@ -1,4 +1,4 @@
-"""This test passes: each node is cut off and killed in turn, and no answer is wrong."""
+"""This test passes, because etcd stays linearizable while each node is isolated and killed."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""A set that is kept in a log. Without `--fsync`, it acknowledges what is not yet on disk."""
+"""A set stored in a log file. Without `--fsync`, it acknowledges writes before they are on disk."""
 
 import os
 import sys
@@ -11,12 +11,12 @@ LOG.truncate(PATH.read_bytes().rfind(b"\n") + 1)  # a power cut may leave an unf
 
 
 class Requests(BaseHTTPRequestHandler):
-    """`POST /ELEMENT` adds an element, and `GET /` returns all, one in each line."""
+    """`POST /ELEMENT` adds an element, and `GET /` returns all elements, one per line."""
 
     def do_POST(self) -> None:
         LOG.write(f"{self.path[1:]}\n".encode())  # the kernel has it now, so it survives a kill
         if "--fsync" in sys.argv:
-            os.fsync(LOG)  # the line that matters: the disk has it now
+            os.fsync(LOG)  # now it is on disk, so it also survives a power cut
         self.answer(b"")
 
     def do_GET(self) -> None:
@@ -29,7 +29,7 @@ class Requests(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Log no requests."""
+        """Disable request logging."""
 
 
 HTTPServer((sys.argv[1], 7000), Requests).serve_forever()

@@ -1,4 +1,4 @@
-"""The second test fails: only a power cut shows that the store on h1 forgets fsync."""
+"""The second test fails, because a power cut reveals that the store on h1 never calls fsync."""
 
 import time
 from urllib.request import urlopen
@@ -15,7 +15,7 @@ def client(history, host):
 
 def writes_during(fault, cluster, host):
     with cluster.clients(client, hosts=host) as history:
-        for _ in range(2):  # the kernel may happen to write its cache just before one of them
+        for _ in range(2):  # twice, in case the kernel happens to flush just before a fault
             time.sleep(0.5)
             fault(host=host)
             cluster.wait_ready()

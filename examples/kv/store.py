@@ -1,8 +1,8 @@
-"""A replicated key-value store that loses writes, so that its test has something to find.
+"""A replicated key-value store that loses writes, so that its test has a bug to find.
 
-The first node that answers is the primary: all requests go to it, and the others copy its data. A
-node that is cut off believes that it is the first, and acknowledges writes. Once it sees the
-primary again, it forgets them.
+The first reachable node is the primary. The other nodes forward requests to it and copy its data.
+An isolated node assumes that it is the primary and acknowledges writes, which are lost as soon as
+it reconnects to the real primary.
 """
 
 import http.client
@@ -12,7 +12,7 @@ import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
-#: Seconds between two copies, and until another node counts as dead.
+#: The replication interval, and the timeout after which a node is presumed dead, in seconds.
 PAUSE, TIMEOUT = 0.1, 0.3
 ME, NODES = sys.argv[1], sys.argv[2].split(",")
 
@@ -33,7 +33,7 @@ def ask(node: str, method: str, path: str, value: str | None = None) -> str:
 
 
 def follow() -> None:
-    """Copy the data of the first node that answers, unless that is this one."""
+    """Keep copying data from the first reachable node, unless this node is the primary."""
     while True:
         for node in NODES[: NODES.index(ME)]:
             try:
@@ -44,13 +44,13 @@ def follow() -> None:
         else:
             node = ME
         if node != State.primary:
-            print(f"{node} is the primary now", flush=True)
+            print(f"{node} is now the primary", flush=True)
         State.primary = node
         time.sleep(PAUSE)
 
 
 class Requests(BaseHTTPRequestHandler):
-    """`GET /` returns all data, `GET /KEY` a value, and `PUT /KEY` writes one. All are JSON."""
+    """A JSON API: `GET /` returns all data, `GET /KEY` reads a key and `PUT /KEY` writes it."""
 
     def do_GET(self) -> None:
         if self.path == "/":
@@ -77,7 +77,7 @@ class Requests(BaseHTTPRequestHandler):
         return self.rfile.read(int(self.headers["Content-Length"])).decode()
 
     def log_message(self, *_: object) -> None:
-        """Log no requests."""
+        """Disable request logging."""
 
     def answer(self, text: str) -> None:
         self.send_response(200)

@@ -1,4 +1,4 @@
-"""This test fails: a node that is cut off acknowledges writes that the others do not see."""
+"""This test fails, because an isolated node acknowledges writes that other nodes never see."""
 
 import json
 import time

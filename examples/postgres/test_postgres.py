@@ -1,4 +1,4 @@
-"""This test fails: a standby answers with old values, and does not say so."""
+"""This test fails, because the standby silently returns stale values."""
 
 import time
 

@@ -1,4 +1,4 @@
-"""This test fails: a primary that is cut off acknowledges writes, and a failover loses them."""
+"""This test fails, because writes acknowledged by an isolated primary are lost in the failover."""
 
 import time
 
@@ -13,7 +13,7 @@ def client(history, host):
     for value in history.values():
         with history.add("s", value):
             primary.sadd("s", value)
-    with history.read_all("s") as read:  # a new connection, which leads to the new primary
+    with history.read_all("s") as read:  # reconnect to reach the new primary
         read.value = sentinel.master_for("main").smembers("s")
 
 

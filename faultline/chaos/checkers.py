@@ -1,17 +1,17 @@
-"""Checkers of a history. Each takes the operations, and returns what is wrong, how much it compared
-and what it could not see. Pure.
+"""Checkers for the history of a chaos run.
 
-Clients read every replica's splits and counts during the run and at its end. Then:
+Each checker is a pure function that takes the operations and returns a `Check`. Clients read every
+replica's splits and counts during and after the run, and the checkers verify these properties:
 
-- a split that a client has seen counted is counted in the end, on every replica (Jepsen's
-  `set-full` checks the same for a set's elements, https://github.com/jepsen-io/jepsen);
-- a replica never has fewer splits than before, unless a fault in between may have lost some;
-- counts only grow until files change: no client read a greater count than the final one;
-- in the end every count equals that of a serial recount, as does the output of map-reduce;
-- every fault has ended, hosts are as they were provisioned, and the user's own programs are ready;
-- none of these programs has ended, unless a fault ended it.
+- Any split that a client saw as counted is in the final result on every replica. Jepsen's
+  `set-full` checker does the same for set elements (https://github.com/jepsen-io/jepsen).
+- A replica never loses a split between two reads, unless a fault could have caused the loss.
+- Counts only grow until the files change, so no client reads a count above its final value.
+- The final counts and any map-reduce output match a serial recount.
+- All faults are healed, the hosts are in their provisioned state, and user programs are ready.
+- No user program exited unless a fault caused it to.
 
-If only the user's own clients run, there are no counts to check.
+The count checks are skipped if the only load comes from the user's clients.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from faultline.chaos.scenario import NONE
-from faultline.history.doubts import last_fault
 from faultline.history.evidence import Circumstances, Fault, gather
+from faultline.history.inconclusive import last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.history.verdict import INVALID, Verdict
 
@@ -37,7 +37,11 @@ NO_SUCH_JOB = ("No job", "This host has no jobs", "no job")
 
 @dataclass
 class Check:
-    """``seen`` is the number of comparisons; ``unseen`` names what could not be compared."""
+    """The result of one checker.
+
+    ``wrong`` lists the violations, ``seen`` is the number of comparisons made, and ``unseen``
+    explains any comparisons that could not be made.
+    """
 
     wrong: list[str] = field(default_factory=list)
     seen: int = 0
@@ -65,7 +69,7 @@ def faults(history: Sequence[Operation]) -> list[Operation]:
 
 
 def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
-    """Return the dots of a read, whose value has them as {origin: bits, hexadecimal}."""
+    """Decode the dots in a read's value, which stores a hexadecimal bitmap for each origin."""
     return {
         (origin, number)
         for origin, packed in value["dots"].items()
@@ -103,7 +107,7 @@ def lost_splits(history: Sequence[Operation]) -> Check:
 
 def vanished_splits(history: Sequence[Operation]) -> Check:
     check = Check()
-    # A history of an earlier version does not say until when a fault may have lost splits.
+    # Histories from older versions do not record how long a fault could cause data loss.
     losses = [
         (f.began, f.value.get("until", math.inf), f.value["forgets"]) for f in faults(history)
     ]
@@ -130,7 +134,7 @@ def vanished_splits(history: Sequence[Operation]) -> Check:
 def impossible_counts(history: Sequence[Operation]) -> Check:
     check = Check()
     finals = {operation.of: operation.value["words"] for operation in _of(history, "final")}
-    # From then on a replica may have both the old and the new counts of a changed file.
+    # After a revision, a replica may hold both the old and the new counts of a changed file.
     revised = {
         operation.of: -math.inf if operation.value == SHRINKS else operation.began
         for operation in reversed(history)
@@ -174,7 +178,7 @@ def unfinished(history: Sequence[Operation]) -> Check:
 
 
 def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
-    """Collect what the operations of a kind, one for each host, have found wrong there."""
+    """Collect the problems reported by the per-host operations of the given kind."""
     looks = [operation for operation in history if operation.kind == kind]
     return Check(
         [text for look in looks if look.result == OK for text in look.value],
@@ -224,8 +228,8 @@ LEFTOVERS = {
 CHECKERS = COUNTS | OWN_PROGRAMS | EXITS | LEFTOVERS
 
 
-def _of_run(history: Sequence[Operation]) -> dict[str, NamedChecker]:
-    """Return the checkers for what a run had: work that counts, and programs of the user's own."""
+def _applicable_checkers(history: Sequence[Operation]) -> dict[str, NamedChecker]:
+    """Select the checkers that apply, depending on whether the run had jobs or user programs."""
     kinds = {operation.kind for operation in history}
     counts = {} if NONE in kinds else COUNTS
     own = (OWN_PROGRAMS if "ready" in kinds else {}) | (EXITS if "exits" in kinds else {})
@@ -233,7 +237,7 @@ def _of_run(history: Sequence[Operation]) -> dict[str, NamedChecker]:
 
 
 def client_reads(history: Sequence[Operation]) -> list[Operation]:
-    """Return the reads of the clients, without those of map-reduce jobs that did not exist yet."""
+    """Return the clients' reads, excluding reads of map-reduce jobs that did not exist yet."""
     return [
         operation
         for operation in history
@@ -242,35 +246,41 @@ def client_reads(history: Sequence[Operation]) -> list[Operation]:
     ]
 
 
-def _in_force(fault: Operation) -> Fault:
-    """Return a fault that took effect as `fab faults` would list it."""
+def _as_fault(fault: Operation) -> Fault:
+    """Convert a successfully injected fault to the format used by `fab faults`."""
     until = fault.value.get("until", 0)
-    ended = until if until > fault.ended + 0.01 else fault.began  # a kill is over at once
+    ended = until if until > fault.ended + 0.01 else fault.began  # a kill is instantaneous
     return {"began": fault.began, "ended": ended, "host": "", "target": "", "text": fault.of}
 
 
 def judge(history: Sequence[Operation]) -> dict[str, Any]:
-    """Return a verdict as JSON, with {"findings": {checker: [error, ...]},
-    "seen": {checker: number of comparisons}, "unseen": {checker: [what it could not compare]}}.
+    """Run all applicable checkers and return the verdict as a JSON-compatible dictionary.
 
-    A run is valid only if every checker compared something and missed nothing. It proves nothing if
-    faults were planned and none took effect, or if no read was answered after the last one began.
+    It has three extra keys, each indexed by checker name: "findings" lists the violations, "seen"
+    counts the comparisons, and "unseen" lists anything that could not be compared.
+
+    A run is only valid if every checker made at least one comparison and skipped none. It is
+    inconclusive if none of the planned faults took effect, or if no read succeeded after the last
+    fault started.
     """
-    checks = {name: entry.checker(history) for name, entry in _of_run(history).items()}
+    checks = {name: entry.checker(history) for name, entry in _applicable_checkers(history).items()}
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
     planned = faults(history)
-    hits = [_in_force(fault) for fault in planned if fault.result == OK]
+    hits = [_as_fault(fault) for fault in planned if fault.result == OK]
     finals = [replace(one, kind="read") for one in history if one.kind == "final"]
     asked = [*client_reads(history), *finals]
     evidence = gather(asked, Circumstances(hits))
-    doubt, note = last_fault(asked, evidence) if asked else ("", "")
+    unknown_reason, note = last_fault(asked, evidence) if asked else ("", "")
     if planned and not hits:
-        doubt = "no fault took effect, so the run proves nothing"
+        unknown_reason = "no fault took effect, so the run proves nothing"
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
-        [*filter(None, [doubt]), *(text for check in checks.values() for text in check.unseen)],
+        [
+            *filter(None, [unknown_reason]),
+            *(text for check in checks.values() for text in check.unseen),
+        ],
         "all checks passed",
     )
     return {

@@ -1,4 +1,4 @@
-"""The operations of `chaos` and `check`."""
+"""Implementation of `fab chaos` and `fab check`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from faultline.chaos.trials import SCENARIO, trials
 from faultline.faults.kind import HOST
 from faultline.faults.table import KINDS
 from faultline.history import operation as history
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.folder import HISTORY, Run, RunError, RunFolders
 from provision.connect.factory import abilities
@@ -34,7 +34,7 @@ class Judgements(TypedDict):
 
 
 class Checked(Judgement):
-    """A run of `record-history` has only ``run`` and the keys of a verdict."""
+    """The result of `fab check`. For a recorded history, only ``run`` and the verdict are set."""
 
 
 def chaos(
@@ -53,7 +53,11 @@ def chaos(
     inputs: TextOption,
     no_shrink: bool,
 ) -> Result[Judgements]:
-    """Play ``times`` scenarios, which are drawn by the seeds from ``first`` on, or are written."""
+    """Perform ``times`` chaos runs.
+
+    Unless ``schedule`` or ``replay`` provides a scenario, each run generates one at random, using
+    consecutive seeds starting at ``first``.
+    """
     kinds = scenario.faults_of(inventory)
     for kind, why in (refusals := scenario.refusals(inventory)).items():
         if kind in faults:
@@ -78,7 +82,7 @@ def chaos(
     if written and (schedule or not abilities(inventory).has_firewall):
         rehearse(str(inventory.path), written, schedule or str(replay))
     for kind, why in () if written or faults else refusals.items():
-        if KINDS[kind].program != HOST:  # the inventory has to ask for disks
+        if KINDS[kind].program != HOST:  # disk faults are opt-in, so they need no warning
             listener.warn(f"Skipping {kind} faults. {why}")
     judgements = []
     with trials(inventory, listener, inputs) as runner:
@@ -93,7 +97,7 @@ def chaos(
     wrong = [one["reason"] for one in bad if one["verdict"] == INVALID]
     worst = Verdict.of(wrong, [one["reason"] for one in bad])
     result = worst.result(Judgements(runs=judgements), [text for one in bad for text in lines(one)])
-    return replace(result, text=())  # people have read it after each run
+    return replace(result, text=())  # already printed after each run
 
 
 def check(inventory: Inventory, name: TextOption) -> Result[Checked]:
@@ -109,7 +113,7 @@ def check(inventory: Inventory, name: TextOption) -> Result[Checked]:
 
 
 def _latest(run_folders: RunFolders) -> Run:
-    """Return the latest run that has a history, not a run of a job. Raises RunError."""
+    """Return the latest run that contains a history. Raises RunError if there is none."""
     for run in run_folders.all():
         if run.facts["kind"] in ("chaos", "history"):
             return run
@@ -119,7 +123,10 @@ def _latest(run_folders: RunFolders) -> Run:
 def _written(
     run_folders: RunFolders, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
 ) -> Scenario:
-    """Load a scenario: a file, a built-in one, or an earlier run's. Raises UsageError, RunError."""
+    """Load a scenario from a file, a built-in name or an earlier run.
+
+    Raises UsageError or RunError if it is missing or invalid.
+    """
     if replay:
         return scenario.load(_file(run_folders, replay, SCENARIO), replay, workloads)
     built_in = {path.stem: path for path in SCENARIOS.glob("*.toml")}

@@ -1,4 +1,4 @@
-"""The judgement of a chaos run's history: as values, and as lines. Pure."""
+"""Compute and format the verdict for a chaos run."""
 
 from __future__ import annotations
 
@@ -17,10 +17,12 @@ SHOWN = 5
 
 
 class Judgement(TypedDict):
-    """The answer of `checkers.judge`, and what the run did.
+    """The verdict from `checkers.judge`, together with a summary of the run.
 
-    ``faults``: {kind: number} of those that took effect; ``failed`` names the steps that did not.
-    ``figures``: those of a slow job (`Work.prove`). ``smallest``: the file of a shrunk scenario.
+    - ``faults``: how many faults of each kind took effect.
+    - ``failed``: the steps that did not take effect.
+    - ``figures``: statistics for the slow-job workload (see `Work.prove`).
+    - ``smallest``: the path of the minimized scenario.
     """
 
     run: str
@@ -42,7 +44,7 @@ class Judgement(TypedDict):
 
 
 def judged(run: str, text: str) -> Judgement:
-    """Judge the history of a run. Raises UsageError if it is damaged."""
+    """Parse and check a run's history. Raises UsageError if it is malformed."""
     operations = history.read(text, HISTORY)
     faults = checkers.faults(operations)
     reads = checkers.client_reads(operations)

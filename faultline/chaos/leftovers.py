@@ -1,4 +1,4 @@
-"""Remains of a chaos run on the cluster: faults in force, changed hosts, exits, and jobs."""
+"""Inspect the cluster after a chaos run, and delete the run's jobs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup 
 
 
 def even_if_failed(command: Callable[[], A]) -> A:
-    """Return the answer of a command, also if its exit code is 1. Raises Error."""
+    """Return a command's result even if it exits with code 1. Other errors propagate."""
     try:
         return command()
     except Error as error:
@@ -39,7 +39,7 @@ def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
 
 
 def look(cluster: CoreCluster, history: History, changed_before: Container[str]) -> None:
-    """Record each host's faults in force, and whether provisioning would change the host."""
+    """Record each host's active faults, and whether it differs from its provisioned state."""
     try:
         status = even_if_failed(cluster.status)
         hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
@@ -64,7 +64,7 @@ def look(cluster: CoreCluster, history: History, changed_before: Container[str])
 
 
 def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
-    """Wait for the user's own programs, and record which are not ready on each of these hosts."""
+    """Wait for the user's programs, and record any that do not become ready on ``hosts``."""
     try:
         answer = even_if_failed(cluster.wait_ready)
     except Error as error:
@@ -80,7 +80,7 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
 
 
 def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
-    """Record the exits on each of these hosts that no fault has caused during the run."""
+    """Record any programs on ``hosts`` that exited unexpectedly during the run."""
     zero = time.time() - history.now()
     try:
         answer: Mapping[str, Any] = cluster.faults(last=history.now())
@@ -100,7 +100,7 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
 
 
 def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
-    """Delete all jobs of a run, also those that its commands have started. Name those that stay."""
+    """Delete all jobs that a run started, directly or indirectly. Warn about any that remain."""
     try:
         names = [job["name"] for job in even_if_failed(cluster.jobs)["jobs"]]
     except Error as error:
@@ -114,7 +114,7 @@ def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
 
 
 def remove_job(cluster: CoreCluster, name: str) -> None:
-    """Cancel a job, or delete it if it has ended. Raises Error."""
+    """Delete a job, cancelling it if it is still running. Raises Error on failure."""
     try:
         even_if_failed(partial(cluster.cancel_job, job=name))
     except Error:
@@ -122,6 +122,6 @@ def remove_job(cluster: CoreCluster, name: str) -> None:
 
 
 def reason(answer: Mapping[str, Any]) -> str:
-    """Return the reason why a command failed, or "" if its answer has none."""
+    """Extract the error message from a command's result, or return "" if there is none."""
     errors = [f"{error['target']}: {error['error']}" for error in answer.get("errors", ())]
     return " ".join(map(sentence, errors)) or str(answer.get("error", {}).get("message", ""))

@@ -22,7 +22,7 @@ from provision.inventory.model import Inventory
 
 
 class _Armed(NamedTuple):
-    """A fault that may strike later. Its operation is recorded when ``record`` closes."""
+    """A fault that may fire later. Its operation is recorded when ``record`` is closed."""
 
     kind: Kind
     targets: set[tuple[str, str]]
@@ -33,7 +33,10 @@ class _Armed(NamedTuple):
 
 @dataclass
 class Nemesis:
-    """``over`` is set when the run ends; ``show`` displays the progress."""
+    """Injects a scenario's faults.
+
+    ``over`` is set when the run finishes, and ``show`` displays progress.
+    """
 
     cluster: CoreCluster
     inventory: Inventory
@@ -43,7 +46,7 @@ class Nemesis:
     _armed: list[_Armed] = field(default_factory=list)
 
     def take(self, step: Step) -> None:
-        """Wait for the time of a step, and run it."""
+        """Wait until a step is due, then run it."""
         is_over = self.over.wait(max(0.0, step.at - self.history.now()))
         kind = None if step.is_end else KINDS[step.words[0]]
         with ExitStack() as record:
@@ -54,42 +57,42 @@ class Nemesis:
                 operation.result = FAIL
                 return
             self.show(f"{self.history.now():.0f} s: {step.run}")
-            earlier = self._strikes(kind) if kind else {}
+            earlier = self._firings(kind) if kind else {}
             hits = self._run(step, kind, operation)
             if kind and kind.strikes and hits:
                 targets = {(hit["host"], hit["target"]) for hit in hits}
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
 
     def finish(self) -> None:
-        """Record which armed faults have struck, once all are healed."""
-        strikes = {kind: self._strikes(kind) for kind in {armed.kind for armed in self._armed}}
+        """Record which armed faults fired. Call this after all faults have been healed."""
+        firings = {kind: self._firings(kind) for kind in {armed.kind for armed in self._armed}}
         for kind, targets, earlier, operation, record in reversed(self._armed):
-            now = strikes[kind]
+            now = firings[kind]
             known = {host for host, _ in targets if host in earlier and host in now}
             own = {
-                (host, strike)
+                (host, firing)
                 for host in known
-                for strike in now[host] - earlier[host]
-                if (host, strike.target) in targets
+                for firing in now[host] - earlier[host]
+                if (host, firing.target) in targets
             }
-            for host, strike in own:  # it is not that of an earlier fault too
-                now[host].remove(strike)
+            for host, firing in own:  # do not attribute it to an earlier fault as well
+                now[host].remove(firing)
             if not own and known == {host for host, _ in targets}:
                 operation.result, operation.value["error"] = FAIL, "it was armed but never fired"
             elif not own:
                 operation.result, operation.value["error"] = UNKNOWN, "the host did not respond"
             record.close()
 
-    def _strikes(self, kind: Kind) -> dict[str, set[Strike]]:
-        """Return the strikes of a kind so far, by each host that answers."""
-        if not (strikes := kind.strikes):
+    def _firings(self, kind: Kind) -> dict[str, set[Strike]]:
+        """Return the recorded firings of this kind of fault on each reachable host."""
+        if not (firings := kind.strikes):
             return {}
         with Hosts(self.inventory) as hosts:
-            found = hosts.each(lambda h: strikes(hosts.connector(h), self.inventory.folder(h)))
+            found = hosts.each(lambda h: firings(hosts.connector(h), self.inventory.folder(h)))
         return divided(found)[0]
 
     def _run(self, step: Step, kind: Kind | None, operation: Operation) -> list[dict[str, Any]]:
-        """Run a step's command, note its outcome, and return the targets that it hit."""
+        """Run a step's command, record its outcome and return the affected targets."""
         # If the command fails halfway, it may have hit any host.
         everyone = [host.name for host in self.inventory.hosts]
         operation.result, operation.value = UNKNOWN, {"forgets": everyone}
@@ -100,7 +103,8 @@ class Nemesis:
             return []
         hits = targets_hit(answer)
         operation.result = OK
-        if self.inventory.redis.replication != "wait":  # there any later primary may lack writes
+        # With "wait" replication, any future primary may be missing writes.
+        if self.inventory.redis.replication != "wait":
             loses_data, is_whole = kind and kind.loses_data, kind and kind.program == HOST
             with_redis = (hit for hit in hits if is_whole or hit["target"] == "redis")
             forgets = {hit["host"] for hit in with_redis if loses_data}

@@ -1,4 +1,4 @@
-"""A rehearsal finds commands of a scenario that cannot work, and breaks nothing."""
+"""Dry-run a scenario to catch invalid commands before injecting any faults."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from provision.reporting.result import Listener
 
 
 def rehearse(inventory_path: TextOption, scenario: Scenario, name: str) -> None:
-    """Try each step of the scenario called ``name``. Raises UsageError, which names the step."""
+    """Dry-run each step of a scenario. Raises UsageError for the first invalid step."""
     cluster = CoreCluster(inventory_path)
     for number, step in enumerate(scenario.steps, 1):
         try:
@@ -26,7 +26,7 @@ def rehearse(inventory_path: TextOption, scenario: Scenario, name: str) -> None:
             if kind is None or kind.name == step.words[0]:
                 cluster.run(*step.words, "--dry-run")
                 continue
-            # Commands that only end faults have no --dry-run.
+            # Commands that only heal faults have no --dry-run.
             _, options = parse(step.words, cluster.commands())
             if kind.program != LINKS:
                 inventory = open_inventory(inventory_path, reaches_hosts=False)

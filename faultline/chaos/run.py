@@ -1,6 +1,6 @@
-"""A run: work on a cluster, a nemesis that breaks it by a scenario, and clients that read.
+"""Run a workload while the nemesis injects faults and clients read the replicas.
 
-In the end all faults are healed, every job must end, and every result is verified.
+Afterwards, heal all faults, wait for the jobs to finish and verify their results.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
 
-#: Time between two reads of a replica, and time limit for its answer, seconds.
+#: The interval between reads of a replica, and the timeout for each read.
 READ_SECONDS, ANSWER_SECONDS = 0.5, 10.0
-#: Number of most frequent words that a client reads; maximum of faults that begin at once.
+#: How many top words a client reads, and how many faults can be injected concurrently.
 WORDS, MAX_PARALLEL_FAULTS = 20, 8
 HEAL_TRIES = 5
 
 
 class ChaosRun:
-    """One run of a scenario. Its jobs' names begin with ``name``; ``show`` displays progress."""
+    """One run of a scenario. ``name`` prefixes its job names, and ``show`` displays progress."""
 
     def __init__(
         self, inventory: Inventory, name: str, listener: Listener, show: Callable[[str], None]
@@ -44,10 +44,10 @@ class ChaosRun:
         self._history, self._over = History(), threading.Event()
 
     def play(self, scenario: Scenario, files: Files) -> History:
-        """Run the scenario, heal, verify all jobs and delete them.
+        """Run the scenario, heal all faults, then verify and delete the jobs.
 
-        An interruption heals, and deletes the jobs too. Raises CommandError if a host or a replica
-        does not answer at the beginning, or a program of the user's own is not ready.
+        Faults are healed and jobs are deleted even if the run is interrupted. Raises CommandError
+        if a host or replica is unreachable at the start, or if a user program is not ready.
         """
         status = even_if_failed(self._cluster.status)
         problems = [f"{name}: {h['error']}" for name, h in status["hosts"].items() if h["error"]]
@@ -62,7 +62,7 @@ class ChaosRun:
             raise CommandError(" ".join(map(sentence, dict.fromkeys(problems))))
         changed_before = leftovers.changed_hosts(self._cluster, self._listener)
         work = Work(self._inventory, self._history, self._name, scenario, files)
-        self._history.begin()  # `status` and the text may take longer than a short scenario
+        self._history.begin()  # start the clock now, since setup can outlast a short scenario
         nemesis = Nemesis(self._cluster, self._inventory, self._history, self._over, self._show)
         replicas, zero = self._inventory.replicas, 0.0
         try:
@@ -103,7 +103,7 @@ class ChaosRun:
     # The clients.
 
     def _read(self, host: Host, work: Work) -> None:
-        """Read the latest job on a host's replica every READ_SECONDS until the end."""
+        """Poll a host's replica for the latest job until the run is over."""
         with JobHosts(self._inventory) as cluster:
             while not self._over.wait(READ_SECONDS):
                 for job in work.latest:
@@ -124,7 +124,7 @@ class ChaosRun:
             except HostError as error:
                 outcome.result, outcome.value = FAIL, error.reason
 
-    # The end.
+    # Cleanup.
 
     def _heal(self) -> None:
         self._show("healing")
@@ -136,4 +136,4 @@ class ChaosRun:
                     outcome.value = error.answer.get("error") or error.answer.get("errors")
             if not outcome.value:
                 break
-            time.sleep(1)  # a host that was cut off may not answer yet
+            time.sleep(1)  # a partitioned host may not be reachable yet

@@ -1,15 +1,17 @@
-"""A scenario: faults with their times, drawn at random or loaded from a file. Pure.
+"""Scenarios, which are fault schedules generated at random or loaded from a file.
 
-workload = "job"
-seconds = 30
+A scenario file looks like this::
 
-[[steps]]
-at = 10
-run = "partition --isolate h1"
+    workload = "job"
+    seconds = 30
 
-[[steps]]
-at = 25
-run = "heal"
+    [[steps]]
+    at = 10
+    run = "partition --isolate h1"
+
+    [[steps]]
+    at = 25
+    run = "heal"
 """
 
 from __future__ import annotations
@@ -30,12 +32,12 @@ from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.user_files.text_file import parse_toml
 
-#: The workload while which only the user's own clients run.
+#: The empty workload, for runs in which the user's clients provide the load.
 NONE = "none"
 WORKLOADS = ("job", "stream", "map-reduce", "mixed", "slow-job", NONE)
-#: Limits for the duration of a fault, seconds.
+#: The minimum and maximum duration of a fault, in seconds.
 SHORTEST, LONGEST = 2, 10
-#: Kinds are drawn from this order, then all others: so a released seed goes on drawing the same.
+#: These kinds always come first, in this order, so that old seeds produce the same scenarios.
 FIRST = (
     "kill-worker", "pause-worker", "slow-worker", "crash-worker", "kill-driver", "kill-redis",
     "stop-redis", "partition", "kill", "pause", "slow", "stop",
@@ -44,7 +46,7 @@ FIRST = (
 
 @dataclass(frozen=True)
 class Step:
-    """A command to run ``at`` seconds after the start; ``run`` is as typed, without `fab`."""
+    """A command to run ``at`` seconds after the start. ``run`` omits the leading `fab`."""
 
     at: float
     run: str
@@ -55,7 +57,7 @@ class Step:
 
     @property
     def is_end(self) -> bool:
-        """True if the command ends faults."""
+        """True if the command heals faults."""
         return ended_by(self.words) is not None
 
 
@@ -71,7 +73,7 @@ class Scenario:
 
 
 def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
-    """Return the kinds that can be drawn on a cluster, by the names that `--faults` takes."""
+    """Return the fault kinds available on a cluster, grouped by their `--faults` name."""
     has_target = {ANY: bool(inventory.programs), LINKS: True, HOST: True}
     by_name: dict[str, list[Kind]] = {}
     for kind in (KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])):
@@ -82,13 +84,13 @@ def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
 
 
 def refusals(inventory: Inventory) -> dict[str, str]:
-    """Return why a cluster cannot have some faults, by the names that `--faults` takes."""
+    """Map the `--faults` name of each unavailable fault to the reason it is unavailable."""
     drawn = (kind for kind in KINDS.values() if kind.drawn_as)
     return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
 
 
 def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
-    """Draw the command of a fault. Of any process it hits the user's own programs."""
+    """Generate a random command for a fault. Generic process faults target the user's programs."""
     words = [kind.name, kind.draw(rng, inventory) if kind.draw else kind.options]
     if kind.program == ANY:
         own = [(program.name, host) for program in inventory.programs for host in program.hosts]
@@ -113,14 +115,14 @@ def draw(
     intensity: int,
     seed: int,
 ) -> Scenario:
-    """Draw a scenario at random. The same arguments give the same one.
+    """Generate a random scenario. The same arguments always produce the same scenario.
 
-    ``intensity`` faults begin at a time, on average ``interval`` seconds after the last ones.
-    Raises UsageError if the workload reaches none of the faults.
+    Faults start in batches of ``intensity``, on average ``interval`` seconds apart. Raises
+    UsageError if none of the faults can fire under the given workload.
     """
-    rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - to be repeated, not secret
+    rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - not used for security
     by_name = faults_of(inventory)
-    # A fault that is only armed needs work that reaches it.
+    # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
     reached = [name for name in faults if workload != NONE or not by_name[name][0].strikes]
     if not faults:
         raise UsageError("This cluster does not support any of the --faults types.")
@@ -131,16 +133,17 @@ def draw(
     while (start := start + rng.uniform(0.5, 1.5) * interval) < seconds:
         for _ in range(intensity):
             kinds = by_name[rng.choice(reached)]
-            # A choice from one would change what a seed has drawn since the first release.
+            # Choosing from a single item still advances the generator, which would break old seeds.
             kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
             steps.append(Step(round(start, 1), _command(kind, rng, inventory)))
     return Scenario(workload, seconds, tuple(steps))
 
 
 def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario:
-    """Parse a scenario file called ``name``, whose workload is by default the first of these.
+    """Parse a scenario file, using ``name`` in error messages.
 
-    Raises UsageError, which names the step.
+    The workload must be one of ``workloads`` and defaults to the first. Raises UsageError if the
+    scenario is invalid.
     """
     document = parse_toml(text, name)
     if not document:
@@ -180,10 +183,10 @@ def _step(row: Any, name: str) -> Step:
 
 
 def _refusal(run: str) -> str:
-    """Return the reason why no cluster could run the command, or ""."""
+    """Return an error message if the command is never valid in a scenario, or "" otherwise."""
     try:
         command, *options = shlex.split(run) or [""]
-    except ValueError:  # shlex names no quote
+    except ValueError:  # shlex's own message is not helpful
         return "A closing quote is missing. For a literal apostrophe, put \\ before it."
     if command not in COMMANDS:
         return nearest(command, COMMANDS)

@@ -1,4 +1,4 @@
-"""The one runner of trials: it plays a scenario, has it judged, and records it as a run."""
+"""Run a scenario, check its history and save the result."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ Show = Callable[[str], None]
 
 @contextmanager
 def trials(inventory: Inventory, listener: Listener, inputs: str | None = None) -> Iterator[Runner]:
-    """Yield a runner whose jobs count ``inputs``, or generated text. No run is pruned meanwhile."""
+    """Yield a runner whose jobs count ``inputs``, or generated text by default.
+
+    Old runs are not pruned while the runner is in use.
+    """
     runs = RunFolders(inventory.runs.folder)
     with (
         runs.holding(inventory.runs.keep),
@@ -48,7 +51,7 @@ class Runner:
     files: Files
 
     def play(self, plan: Scenario, show: Show, *, shrinks: bool = False) -> Judgement:
-        """Play and record a scenario. With ``shrinks``, find an invalid one's smallest part."""
+        """Run and record a scenario. If it fails and ``shrinks`` is true, also minimize it."""
         name, began = f"chaos-{secrets.token_hex(2)}", time.time()
         history = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files).lines()
         found = judged(folder_name(name, began), history)
@@ -66,7 +69,7 @@ class Runner:
         verdict = {key: value for key, value in found.items() if key != "run"}
         files = {SCENARIO: plan.dump(), HISTORY: history, VERDICT: json.dumps(verdict, indent=1)}
         path = self.runs.add(facts, files, keep=0)
-        # What broke the user's own programs may still be in their folders.
+        # A user program that failed may have left bad state on disk, which would affect a rerun.
         can_repeat = plan.workload != NONE and not found["findings"].get(READY)
         if shrinks and can_repeat and found["verdict"] == INVALID:
             self.runs.write(path.name, {SMALLEST: self._smallest(plan, show).dump()})

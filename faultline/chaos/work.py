@@ -1,4 +1,4 @@
-"""The workloads of a chaos run: they start and change jobs, and in the end prove each."""
+"""Chaos workloads, which start and update jobs during a run and verify them afterwards."""
 
 from __future__ import annotations
 
@@ -26,20 +26,25 @@ from faultline.wc_client.hosts import Answer, JobHosts
 from provision.build.cache import DATA
 from provision.inventory.model import Inventory
 
-#: Size of the generated text of each workload: megabytes and files.
+#: The amount of text to generate for each workload, as (megabytes, files).
 TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30), "slow-job": (8, 60)}
-#: Time limit for a job to end once all is healed, seconds. Other work may share the machine.
+#: How long a job may take to finish after healing. This is generous because the machine may be
+#: busy.
 END_SECONDS = 180.0
 #: Bytes to append to a file that changes.
 GROWTH = 10_000
-#: Percent of a core that all workers of a slow job have together.
+#: The combined CPU limit for a slow job's workers, as a percentage of one core.
 SLOW_PERCENT = 6
 APP = DATA / "apps/wordcount.py"
 
 
 @dataclass(frozen=True)
 class Files:
-    """``inputs`` matches the user's files, which stay as they are. Others go into ``folder``."""
+    """A workload's input files.
+
+    ``inputs`` is a glob for the user's files, which are never modified. Generated files are written
+    to ``folder``.
+    """
 
     folder: Path
     inputs: str | None
@@ -52,7 +57,10 @@ class Files:
 
 
 class Work:
-    """The work of the run ``name``. ``jobs`` are all so far; clients read the ``latest``."""
+    """The workload for one chaos run.
+
+    ``jobs`` lists every job started so far, and ``latest`` holds the jobs that clients should read.
+    """
 
     def __init__(
         self, inventory: Inventory, history: History, name: str, scenario: Scenario, files: Files
@@ -68,11 +76,14 @@ class Work:
         self.latest: tuple[str, ...] = ()
 
     def parts(self, job: str) -> tuple[str, ...]:
-        """Return the job's names in Redis: map-reduce has one for each kind of task."""
+        """Return the job's names in Redis. A map-reduce job has one name per phase."""
         return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
 
     def prepare(self) -> str:
-        """Start a slow job, and return its name once it has counted a split; "" for other work."""
+        """Start the slow job and return its name once it has counted a split.
+
+        For other workloads, do nothing and return "".
+        """
         if self._workload != "slow-job":
             return ""
         cpu = max(1, SLOW_PERCENT / self._inventory.workers.per_host / len(self._inventory.hosts))
@@ -83,19 +94,20 @@ class Work:
         return job
 
     def until(self, end: float) -> None:
-        """Work until that time of the history."""
+        """Run the workload until the history's clock reaches ``end``."""
         work: dict[str, Callable[[float], None]] = {
             "job": self._count, "stream": self._stream, "map-reduce": self._map_reduce,
             "mixed": self._mix, "slow-job": time.sleep, NONE: self._idle,
         }  # fmt: skip
-        work[self._workload](max(0.0, end - self._history.now()))  # once, however late it is
+        work[self._workload](max(0.0, end - self._history.now()))  # always run at least once
         while (seconds := end - self._history.now()) > 0:
             work[self._workload](seconds)
 
     def _begin(self, command: Callable[..., object], **options: Any) -> str:
-        """Start a job, and return its name. Clients read it from then on.
+        """Start a job, point the clients at it and return its name.
 
-        A map-reduce job ends with its command, so clients read its two jobs meanwhile.
+        The map-reduce command blocks until its job is finished, so in that case the clients start
+        reading first.
         """
         name = f"{self._name}-{len(self.jobs) + 1}"
         if self._workload == "map-reduce":
@@ -121,12 +133,12 @@ class Work:
         return self._files.folder / f"{self._name}-{number}"
 
     def _count(self, seconds: float) -> None:
-        """Count all files, change one, and count that one again."""
+        """Count all files, then modify one file and recount it."""
         until, folder = self._history.now() + seconds, self._folder(len(self.jobs) + 1)
         if not self._files.inputs:
             shutil.copytree(os.path.dirname(self._pattern), folder, copy_function=os.link)
         job = self._start(self._files.inputs or f"{folder}/*.txt", split_size="64KB")
-        with suppress(Error):  # it may end later, once all is healed
+        with suppress(Error):  # the job can still finish after the faults are healed
             self._follow(job, seconds)
             if not self._files.inputs:
                 self._outdated.add(job)
@@ -137,7 +149,7 @@ class Work:
                     self._follow(job, until - self._history.now(), "--update")
 
     def _mix(self, seconds: float) -> None:
-        """Start a job with random files and options, and change an earlier one. Await neither."""
+        """Start a job with random files and options, and update an earlier job, without waiting."""
         rng, folder = self._rng, self._folder(len(self.jobs) + 1)
         text.add_random(folder, rng, rng.randint(3, 25))
         self._start(
@@ -148,7 +160,7 @@ class Work:
             publish=rng.choice((None, None, "all", 100)),
         )
         time.sleep(min(seconds, rng.uniform(2, 4)))
-        # The first job keeps its files, so that its reads can be compared with its end.
+        # Never modify the first job, so that its reads can be compared with its final counts.
         if len(self.jobs) == 1 or self._files.inputs:
             return
         number = rng.randint(2, len(self.jobs))
@@ -164,7 +176,7 @@ class Work:
                         changed.write(text.random_words(rng))
                     text.add_random(folder, rng, rng.randint(0, 3))
                     self._cluster.start_job(name=job, update=True, no_wait=True)
-        except Error:  # a fault is in the way
+        except Error:  # a fault prevented the update
             self._outdated.add(job)
 
     def _stream(self, seconds: float) -> None:
@@ -177,12 +189,12 @@ class Work:
         self._begin(command, input=self._pattern, output=self._folder(len(self.jobs) + 1))
 
     def _idle(self, seconds: float) -> None:
-        """Leave the cluster to the user's own clients."""
+        """Wait while the user's clients provide the load."""
         with self._history.operation("work", NONE, ""):
             time.sleep(seconds)
 
     def prove(self, job: str) -> None:
-        """Wait until a job ends, and verify every count. The command of map-reduce has waited."""
+        """Wait for a job to finish if it is still running, then verify every count."""
         with self._history.operation("work", "end", job) as outcome:
             try:
                 if self._workload != "map-reduce":
@@ -191,14 +203,14 @@ class Work:
                     raise Error(self._not_begun[job])
             except Error as error:
                 outcome.result, outcome.value = FAIL, str(error)
-                if job in self._not_begun:  # a job that was refused has no end
+                if job in self._not_begun:  # a job that never started cannot be expected to finish
                     outcome.result, outcome.value = UNKNOWN, self._not_begun[job]
         with self._history.operation("work", "verify", job) as verified:
             try:
                 verified.value = self._cluster.verify(job=job)
             except Error as error:
                 verified.value = {"verdict": UNKNOWN, **error.answer}
-        if verified.value["verdict"] == UNKNOWN:  # as also where replicas do not converge
+        if verified.value["verdict"] == UNKNOWN:  # this can mean that the replicas do not converge
             with suppress(Error):
                 repair = even_if_failed(partial(self._cluster.read_repair, job=job))
                 if not repair["converged"] and not repair.get("silent"):
@@ -206,14 +218,15 @@ class Work:
                         outcome.result, outcome.value = FAIL, "replicas differ after a read repair"
 
     def _finish(self, job: str) -> dict[str, float] | None:
-        """Wait until a job is complete. Raises Error.
+        """Wait for a job to complete. Raises Error if it does not.
 
-        Return a slow job's figures, with the splits counted ``before`` its scenario, and those that
-        the hosts' own records show to be left ``after`` its partitions began.
+        For the slow-job workload, return the job's statistics. ``before`` is the number of splits
+        counted before the scenario started, and ``after`` is the number that remained when the
+        partitions started, according to the hosts' records.
         """
         options = ["--update"] if job in self._outdated else []
         end = self._follow(job, END_SECONDS, *options)
-        if not end["complete"]:  # many faults can make a split fail too often
+        if not end["complete"]:  # repeated faults can exhaust a split's retries
             self._cluster.retry_dead(job=job)
             if not (end := self._follow(job, END_SECONDS))["complete"]:
                 raise Error("The job is still incomplete after `fab retry-dead`.")

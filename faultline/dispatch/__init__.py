@@ -1,1 +1,1 @@
-"""Turn a command line or a Python call into a command. Runs on the controller."""
+"""Dispatch command lines and Python calls to commands. Runs on the controller."""

@@ -1,5 +1,8 @@
-"""Commands as tasks of Invoke, which parses every command line: those of `fab`, of `Cluster.run`,
-of scenarios and of the dashboard."""
+"""Wrap commands as Invoke tasks.
+
+Invoke parses all command lines, whether they come from `fab`, `Cluster.run`, a scenario or the
+dashboard.
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ INVENTORY = (
     " bundled with faultline."
 )
 JSON = "Print the result as JSON. Messages go to stderr."
-#: The kind that invoke expects of each option's parameter.
+#: The parameter kind that Invoke expects for options.
 ANY = Parameter.POSITIONAL_OR_KEYWORD
-#: Mark before an option's value that begins with a hyphen. No command line can contain it.
+#: A prefix that escapes values starting with a hyphen. NUL cannot occur in a real command line.
 VALUE = "\0"
 
 
@@ -39,7 +42,7 @@ def task_of(command: Command) -> Task[Any]:
     options = command.parameters
     common = {"json": JSON} if command.no_cluster else {"inventory": INVENTORY, "json": JSON}
     help = {name: option.annotation.__metadata__[-1] for name, option in options.items()} | common
-    # Invoke converts a value to the type of its default. Commands check the text themselves.
+    # Invoke casts values to the type of their default. Use None so that commands get raw strings.
     defaults = {name: False if one.default is False else None for name, one in options.items()}
     defaults |= {name: False if name == "json" else None for name in common}
 
@@ -62,12 +65,12 @@ def task_of(command: Command) -> Task[Any]:
         help={name: with_program_name(text) for name, text in help.items()},
         iterable=[name for name, option in options.items() if option.default == ()],
         positional=[name for name, option in options.items() if option.kind is ANY],
-        auto_shortflags=False,  # Invoke would choose other letters for each command
+        auto_shortflags=False,  # the generated letters would differ between commands
     )
 
 
 def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Command, Options]:
-    """Return the one command of a command line, and the options that it sets. Raises UsageError."""
+    """Parse a command line into a single command and its options. Raises UsageError if invalid."""
     command = commands.get(words[0]) if words else None
     try:
         if command is None:
@@ -82,9 +85,10 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
 
 
 def marked(typed: list[str], contexts: Iterable[ParserContext]) -> list[str]:
-    """Return a command line, from the first command on, with marked values.
+    """Escape option values that Invoke would misread. ``typed`` starts at the first command.
 
-    Invoke would take the value of `--word=--json` for an option, and `--word --` for the end.
+    Otherwise, Invoke would treat the value in `--word=--json` as an option, and the value in
+    `--word --` as the end of the options.
     """
     flags = [item for context in contexts for item in context.flags.items()]
     with_value = {name for name, argument in flags if argument.takes_value}
@@ -103,9 +107,9 @@ def marked(typed: list[str], contexts: Iterable[ParserContext]) -> list[str]:
 
 
 def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
-    """Return the words of `fab exec` with the program and its arguments as one option's value.
+    """Collapse the program and arguments given to `fab exec` into a single --command option.
 
-    A command line in quotes stays as it is, and more options may follow it.
+    A quoted command line is left unchanged, and may be followed by more options.
     """
     begin = 1
     while begin < len(typed) and typed[begin].startswith("-") and typed[begin] != "--":
@@ -124,7 +128,7 @@ def _given(typed: Options) -> Options:
 
 
 def unmarked(value: Any) -> Any:
-    """Return a value, a list of values, or options, without the marks of `marked`."""
+    """Remove the escapes added by `marked` from a value, list or dictionary."""
     if isinstance(value, dict):
         return {name: unmarked(item) for name, item in value.items()}
     if isinstance(value, list):

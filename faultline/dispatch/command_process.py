@@ -1,6 +1,6 @@
-"""Run a command in a process of its own: a fork of this program's server (command_server.py).
+"""Run a command in a separate process, using the fork server in command_server.py.
 
-The first such command starts the server, which ends with the program.
+The server starts on first use and exits when the calling program does.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
 from provision.reporting.exit_codes import CommandError
 
-#: Later versions of Python warn of forks of threads (agent_fork.py), and a user may have made
-#: warnings errors.
+#: Newer Python versions warn when a multithreaded process forks (see agent_fork.py), and the user
+#: may have turned warnings into errors.
 PYTHON = (sys.executable, "-P", "-W", "ignore::DeprecationWarning")
 SERVER = (
     f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
@@ -29,13 +29,14 @@ SERVER = (
 
 
 def reply(name: str, inventory: str | None, options: Options, timeout: float | None) -> Reply:
-    """Run a command. Raises CommandError if it has no end after ``timeout`` seconds, or is killed.
+    """Run a command in a separate process and return its reply.
 
-    After that, and after Ctrl-C, the command first cleans up on the hosts.
+    Raises CommandError if the command is killed or takes longer than ``timeout`` seconds. After a
+    timeout or Ctrl-C, this waits for the command to clean up on the hosts.
     """
     request: Options = {"name": name, "inventory": inventory, "options": options, "folder": "/"}
     request |= {"environment": dict(os.environ), "argv": [sys.argv, sys.orig_argv]}
-    with suppress(FileNotFoundError):  # the working folder may have been removed
+    with suppress(FileNotFoundError):  # the working directory may have been deleted
         request["folder"] = os.getcwd()
     with (
         unnamed_file(json.dumps(request).encode()) as source,
@@ -65,15 +66,18 @@ def reply(name: str, inventory: str | None, options: Options, timeout: float | N
 
 
 def _await_end(connection: socket.socket) -> None:
-    """Wait until all processes of a command have closed the connection. Without root there are
-    three, and the last one to end may remove the user's namespaces."""
+    """Wait until all of a command's processes have closed the connection.
+
+    Without root, a command has three processes, and the last to exit may remove the user's
+    namespaces.
+    """
     with suppress(ConnectionError):
         while connection.recv(8):
             pass
 
 
 class _Server:
-    """This program's server. A fork of the program gets one of its own."""
+    """A handle to this process's fork server. Forked children start their own server."""
 
     _control: socket.socket | None = None
 
@@ -81,12 +85,13 @@ class _Server:
         self._lock = threading.Lock()
 
     def start(self) -> socket.socket:
-        """Start the server, unless there is one. Return the socket at which it takes clients."""
+        """Start the server if necessary, and return its control socket."""
         with self._lock:
             if self._control is None:
                 control, theirs = socket.socketpair()
                 with theirs:
-                    # It leaves this process at once, which may wait for all its children.
+                    # The server detaches immediately, in case this process waits for all its
+                    # children.
                     subprocess.run(
                         [*PYTHON, "-c", SERVER, str(theirs.fileno())],
                         stdin=subprocess.DEVNULL,
@@ -105,7 +110,7 @@ class _Server:
         for _ in range(2):  # the server may have been killed
             control = self.start()
             ours, theirs = socket.socketpair()
-            ours.settimeout(None)  # whatever the program's default is
+            ours.settimeout(None)  # override any default socket timeout
             with suppress(OSError):
                 with theirs:
                     socket.send_fds(control, [b"1"], [theirs.fileno()])
@@ -118,10 +123,10 @@ class _Server:
         raise CommandError(f"Could not start {sys.executable} to run the command.")
 
     def after_fork(self) -> None:
-        """Forget the server, which ends with the program and not with a fork."""
+        """Drop the inherited control socket, so that a child does not keep the server alive."""
         if self._control:
             self._control.close()
-        self._control, self._lock = None, threading.Lock()  # another thread may have had the lock
+        self._control, self._lock = None, threading.Lock()  # another thread may have held the lock
 
 
 _server = _Server()

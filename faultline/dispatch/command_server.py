@@ -1,7 +1,7 @@
-"""The fork server of a program that uses `faultline.Cluster`; command_process.py is its client.
+"""The fork server behind `faultline.Cluster`. Its client is in command_process.py.
 
-A command reads its name, values and surroundings from standard input, and writes its `Reply` to
-standard output, both as JSON.
+Each forked child reads the command name, options and environment from standard input, and writes a
+`Reply` to standard output. Both are encoded as JSON.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from provision.connect import agent_fork
 from provision.reporting.exit_codes import Interrupted, handle_interruptions
 from wc.core import forks
 
-#: Modules to import in the background. Their commands run here if they must change their user.
+#: Modules to preload in the background. Their commands run here when they need to switch users.
 OPERATIONS = (
     *("jobs.revise_job", "jobs.run_stream", "jobs.run_map_reduce", "jobs.list_and_delete"),
     *("counts.verify", "counts.words", "observe.show_status", "observe.logs", "observe.runs"),
@@ -31,19 +31,19 @@ OPERATIONS = (
 
 def main(control: int, commands: Mapping[str, Command]) -> None:
     if os.fork():
-        os._exit(0)  # the program gets no child that it has not started itself
-    import_module("faultline.faults.heal")  # and with it all faults, which have to be fast
+        os._exit(0)  # detach, so that the caller does not end up with an unexpected child
+    import_module("faultline.faults.heal")  # preloads all fault commands, which must be fast
     agent_fork.enable()
-    door = socket.socket(fileno=control)
-    door.settimeout(None)
-    forks.serve(door, _clients(door), partial(_run, commands), b"1", signal.SIGTERM)
+    server = socket.socket(fileno=control)
+    server.settimeout(None)
+    forks.serve(server, _clients(server), partial(_run, commands), b"1", signal.SIGTERM)
 
 
 def _clients(control: socket.socket) -> Iterator[socket.socket]:
-    """Yield the connections that the program sends, until it has ended."""
+    """Yield the connections sent by the calling program until it exits."""
     others = iter(OPERATIONS)
     while files := socket.recv_fds(control, 1, 1)[1]:
-        os.set_inheritable(files[0], False)  # the client waits for all who have it
+        os.set_inheritable(files[0], False)  # the client waits until every copy is closed
         yield socket.socket(fileno=files[0])
         for module in others:  # once, while the first command runs
             import_module(f"faultline.{module}")
@@ -57,7 +57,7 @@ def _run(commands: Mapping[str, Command], _: bytes) -> int:
     if request["inventory"]:  # for the programs that the command starts
         os.environ["FAULTLINE_INVENTORY"] = request["inventory"]
     os.environ.pop("MPLBACKEND", None)  # as in program.py
-    sys.argv, sys.orig_argv = request["argv"]  # for advice to use sudo
+    sys.argv, sys.orig_argv = request["argv"]  # used when suggesting a sudo command
     with open(os.dup(1), "w") as replies:
         os.dup2(2, 1)
         try:

@@ -1,6 +1,6 @@
-"""Fabric's connection, runner and executor for the hosts of an inventory.
+"""Adapt Fabric's connection, runner and executor classes to inventory hosts.
 
-Commands and files go through the host's connector, so paramiko never connects.
+Commands and file transfers go through the host's connector instead of paramiko.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
 from provision.reporting.output import with_program_name
 
-#: Runs its arguments on a terminal of their own, and exits as a shell does.
+#: A script that runs its arguments in a new pseudo-terminal and returns a shell-style exit code.
 ON_TERMINAL = (
     "import os, pty, signal, sys; signal.signal(signal.SIGHUP, signal.SIG_DFL);"  # nohup ignores it
     " code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]));"
@@ -35,7 +35,10 @@ ON_TERMINAL = (
 
 
 class Connection(fabric.Connection):  # type: ignore[misc]
-    """A host of the inventory. Commands run as root, and relative paths begin in its folder."""
+    """A Fabric connection to an inventory host.
+
+    Commands run as root. Relative paths are resolved against the host's directory.
+    """
 
     is_connected = False
     inventory: Inventory
@@ -45,16 +48,16 @@ class Connection(fabric.Connection):  # type: ignore[misc]
 
     def __init__(self, inventory: Inventory, name: str, config: Any = None) -> None:
         host = _host(inventory, name)
-        # A lazy Config has read no ssh_config, in which the name may mean another machine.
+        # A lazy Config skips ssh_config, where this name might refer to a different machine.
         super().__init__(name, user="root", config=fabric.Config(lazy=True))
         self.config = config or fabric.Config(overrides={"load_ssh_configs": False})
         self.config.runners.remote = _runner
-        # An assignment would make them settings, which all connections of `fab` share.
+        # Normal assignment would store these in the config, which all `fab` connections share.
         self.__dict__.update(inventory=inventory, folder=inventory.folder(host), sessions=set())
         self.__dict__.update(connector=connect_from_outside(inventory, host))
 
     def open(self) -> None:
-        """Reach the host. Raises Error if it does not answer, or is not provisioned."""
+        """Connect to the host. Raises Error if it is unreachable or not provisioned."""
         if self.is_connected:
             return
         try:
@@ -66,14 +69,14 @@ class Connection(fabric.Connection):  # type: ignore[misc]
         self.is_connected = True
 
     def close(self) -> None:
-        """End the commands that still run. The next one opens the connection again."""
+        """Kill any running commands and disconnect. The next command reconnects automatically."""
         for session in list(self.sessions):
             session.kill()
         self.connector.close()
         self.is_connected = False
 
     def sudo(self, command: str, **options: Any) -> Any:
-        """Run a command as `user`, by default root. That needs no password, and no `sudo`."""
+        """Run a command as `user` (default: root), without needing sudo or a password."""
         options.pop("password", None)
         user = options.pop("user", self.config.sudo.user)
         return self.run(run_as(user or "root") + command, **options)
@@ -91,7 +94,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
 
 
 class Runner(fabric.Remote):  # type: ignore[misc]
-    """Runs one command in a `Session`, where Fabric's own has a channel of paramiko."""
+    """A Fabric runner that uses a `Session` instead of a paramiko channel."""
 
     session: Session
     timed_out = False
@@ -140,8 +143,8 @@ class Runner(fabric.Remote):  # type: ignore[misc]
         raise interrupt
 
     def kill(self) -> None:
-        """Kill the command at its `timeout`."""
-        self.timed_out = True  # Invoke's own is true only once the timer's thread has ended
+        """Kill the command when its timeout expires."""
+        self.timed_out = True  # Invoke would not report this until its timer thread exits
         self.session.kill()
 
     def stop(self) -> None:
@@ -152,12 +155,12 @@ class Runner(fabric.Remote):  # type: ignore[misc]
 
 
 def _runner(context: Any, **options: Any) -> Any:
-    """Return our runner, or Fabric's for another connection that shares the configuration."""
+    """Choose the runner for a connection, since plain Fabric connections may share our config."""
     return (Runner if isinstance(context, Connection) else fabric.Remote)(context, **options)
 
 
 class Executor(fabric.Executor):  # type: ignore[misc]
-    """Runs tasks on hosts of the default inventory. It checks all names before the first task."""
+    """Runs tasks on hosts from the default inventory, after validating all host names."""
 
     def parameterize(self, call: Any, connection_init_kwargs: dict[str, Any]) -> Any:
         if set(connection_init_kwargs) != {"host"}:

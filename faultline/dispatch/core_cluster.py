@@ -1,4 +1,4 @@
-"""Call commands from Python: in this process, or where that is not safe in one of their own."""
+"""Call commands from Python, using a separate process for any that are unsafe to run inline."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from wc.core.files.user_paths import absolute
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
-    """A cluster with the commands that chaos, experiments and the dashboard are made of."""
+    """A cluster with only the basic commands, used by chaos, experiments and the dashboard."""
 
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
         self._path = absolute(os.fspath(inventory)) if inventory else None
@@ -33,12 +33,15 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
     def run(
         self, *words: str, codes: Sequence[int] = (0,), timeout: float | None = None
     ) -> dict[str, Any]:
-        """Run a command as typed after `fab`, and return the object that it prints with `--json`.
+        """Run a command from its command-line arguments and return its `--json` data.
 
-        Raises Error unless it exits with one of ``codes`` within ``timeout`` seconds.
+        For example, `cluster.run("top", "--limit", "3")` is equivalent to `fab top --limit 3`.
+
+        Raises Error if the exit code is not in ``codes``, or if the command takes longer than
+        ``timeout`` seconds.
         """
         __tracebackhide__ = True
-        from faultline.dispatch.command_line import parse  # noqa: PLC0415 - Invoke takes long to import
+        from faultline.dispatch.command_line import parse  # noqa: PLC0415 - Invoke is slow to import
 
         try:
             command, options = parse([*map(str, words)], self.commands())
@@ -64,7 +67,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
                 raise KeyboardInterrupt(reply.reason)
         except CommandError as error:
             reply = Reply.of_error(error)
-            codes = ()  # it has not ended by itself, or not begun
+            codes = ()  # always raise, because the command was killed or never started
         return _answer(command.name, reply, codes)
 
 
@@ -79,8 +82,10 @@ def _answer(name: str, reply: Reply, codes: Sequence[int]) -> dict[str, Any]:
 
 
 def _changes_user(path: str | None) -> bool:
-    """Return True if commands become another user, as all threads of a process would: root of the
-    user's own namespaces, or the owner of the folder of runs."""
+    """Return True if commands need to switch users, which would affect every thread.
+
+    They may switch to root inside the user's namespaces, or to the owner of the runs directory.
+    """
     try:
         inventory = open_inventory(path, reaches_hosts=False)
     except CommandError:  # the command reports it
@@ -91,5 +96,5 @@ def _changes_user(path: str | None) -> bool:
 
 
 def commands_of(group: type) -> list[Command]:
-    """Return the commands that a class declares, in their order."""
+    """Return a class's commands in declaration order."""
     return [method.command for method in vars(group).values() if hasattr(method, "command")]

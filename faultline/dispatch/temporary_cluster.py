@@ -25,16 +25,16 @@ ENDING = (signal.SIGINT, signal.SIGTERM)
 
 
 def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
-    """Write the inventory of a cluster on this machine, with these tables in addition."""
+    """Write an inventory for a local cluster, including any extra TOML ``tables``."""
     rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
     cluster = {"name": name}
     path.write_text(toml.dumps({"cluster": cluster, **tables, "hosts": rows}), "utf-8")
 
 
 def enter_place_of_hosts() -> None:
-    """Continue in an ordinary user's own namespaces, if new clusters will be there.
+    """Enter the user's private namespaces if new clusters will be created in them.
 
-    Raises UsageError if this machine can have no hosts.
+    Raises UsageError if this machine does not support local hosts.
     """
     if not system_programs.is_linux():
         raise UsageError(system_programs.NEEDS_LINUX)
@@ -44,7 +44,11 @@ def enter_place_of_hosts() -> None:
 
 @dataclass
 class OwnCluster:
-    """Set ``keeps_files`` to keep the inventory's folder with the runs, ``keeps_hosts`` for all."""
+    """A temporary cluster.
+
+    Set ``keeps_files`` to preserve its inventory and runs, or ``keeps_hosts`` to skip cleanup
+    entirely.
+    """
 
     inventory: Path
     keeps_files: bool = False
@@ -53,7 +57,7 @@ class OwnCluster:
 
 @contextmanager
 def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
-    """Provision such a cluster, yield it, and destroy it at the end. Raises Error."""
+    """Provision a temporary cluster and destroy it on exit. Raises Error if provisioning fails."""
     enter_place_of_hosts()
     folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
     own = OwnCluster(folder / "inventory.toml")
@@ -69,7 +73,7 @@ def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
 
 
 def destroy(inventory: Path, name: str) -> None:
-    """Destroy the cluster, and ignore SIGINT and SIGTERM meanwhile."""
+    """Destroy the cluster, ignoring SIGINT and SIGTERM until it is gone."""
     handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
     try:
         CoreCluster(inventory).destroy(yes=True)

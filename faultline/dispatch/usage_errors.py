@@ -1,4 +1,4 @@
-"""Explain a command line that Invoke cannot parse, and suggest what was meant."""
+"""Turn Invoke's parse errors into helpful messages with suggestions."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from invoke.parser.context import ParserContext
 
 from provision.reporting.formats import sentence
 
-#: Options that name what a command is about, and options for the same thing in other commands.
+#: Options that select a command's target, and options that go by another name in some commands.
 SELECTORS = ("--job", "--host", "--run", "--name")
 SYNONYMS = {
     "--job": "--name", "--name": "--job", "--for": "--duration",
     "--host": "--limit", "--hosts": "--limit",
 }  # fmt: skip
-#: The option that a word without one most likely belongs to, by command.
+#: For each command, the option that a stray positional argument was most likely meant for.
 MEANT = {
     "partition": "--isolate", "count": "--words", "heal": "--only", "crash-worker": "--at",
     "start-job": "--input", "stream": "--input", "retract": "--input",
     "provision": "--limit", "destroy": "--limit",
 }  # fmt: skip
-#: The same for a number, in this order.
+#: The options that a stray number may have been meant for, most likely first.
 NUMBERS = ("--cpu", "--worker", "--for", "--limit")
 UNKNOWN = re.compile(r"No idea what '(.*)' is!")
 WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")

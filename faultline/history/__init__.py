@@ -1,4 +1,4 @@
-"""Record histories of operations, and check them for answers that no correct system would give.
+"""Record histories of client operations and check them for consistency violations.
 
-Nothing here knows a cluster, so it runs anywhere: on the controller, or in a client on a host.
+This package does not depend on a cluster, so it runs both on the controller and in clients.
 """

@@ -1,4 +1,4 @@
-"""The evidence of a verdict: how many operations had an answer, by client and by fault. Pure."""
+"""Count the operations behind a verdict, by client and by fault."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 
 from faultline.history.operation import FAIL, OK, READS, Operation, shortened
 
-#: A fault on one host, with the keys of `fab faults`: began, ended, host, target and text.
+#: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
 Fault = Mapping[str, Any]
-#: Most clients, and most faults, that the table shows.
+#: How many clients and faults the table lists before it summarizes the rest.
 ROWS = 6
 
 
 class Tally(NamedTuple):
-    """Numbers of operations. A refused one is a change that certainly had no effect."""
+    """Operation counts by outcome. ``refused`` counts updates that definitely had no effect."""
 
     answered: int = 0
     refused: int = 0
@@ -26,9 +26,9 @@ class Tally(NamedTuple):
 
 
 class During(NamedTuple):
-    """The operations that began during a fault.
+    """Counts of the operations that started during a fault.
 
-    For a fault that is over at once, such as a kill, these are all until the next fault.
+    For an instantaneous fault such as a kill, this covers the period until the next fault.
     """
 
     text: str
@@ -39,9 +39,10 @@ class During(NamedTuple):
 
 @dataclass(frozen=True)
 class Circumstances:
-    """All that a judge knows besides the operations. A run stores it, to be judged again.
+    """The checker's inputs other than the operations, saved with a run so it can be rechecked.
 
-    ``clients`` must appear in the history. Each of ``gaps`` says what was not recorded.
+    ``clients`` lists the clients that must appear in the history, and ``gaps`` describes anything
+    that could not be recorded.
     """
 
     faults: Sequence[Fault] = ()
@@ -51,7 +52,10 @@ class Circumstances:
 
 @dataclass(frozen=True)
 class Evidence:
-    """``faults`` are in the order of their begins. ``notes`` say what a verdict let pass."""
+    """Operation counts per client and per fault.
+
+    ``faults`` is sorted by start time. ``notes`` lists caveats that did not affect the verdict.
+    """
 
     clients: Mapping[str, Tally]
     faults: Sequence[During]
@@ -59,7 +63,7 @@ class Evidence:
 
     @classmethod
     def of_json(cls, stored: Mapping[str, Any]) -> Evidence:
-        """Return the evidence whose `as_json` is ``stored``."""
+        """Rebuild the evidence from the output of `as_json`."""
         faults = [
             During(one["text"], one["began"], one["ended"], Tally(*map(one.get, Tally._fields)))
             for one in stored["faults"]
@@ -106,7 +110,7 @@ def _title(fault: During, zero: float) -> str:
 
 
 def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tally]]:
-    """Return the ROWS rows with the fewest answers, in their order, and a sum of the others."""
+    """Keep the rows with the fewest responses, in order, and sum the rest into a final row."""
     if len(rows) <= ROWS + 1:
         return list(rows)
     places = sorted(range(len(rows)), key=lambda place: rows[place][1].answered)
@@ -115,7 +119,7 @@ def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tal
 
 
 def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
-    """Count the operations. Faults that ended before the first of them are left out."""
+    """Count operations by client and by fault, ignoring faults that ended before the history."""
     counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
     counts.update((client, [0, 0, 0]) for client in given.clients)
     begins: tuple[list[float], ...] = [], [], []
@@ -140,17 +144,17 @@ def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
 
 
 def _spans(faults: Sequence[Fault]) -> list[During]:
-    """Return the faults by their begins.
+    """Return the time span of each fault, sorted by start time.
 
-    Each host lists its part of a partition or power cut. It is one fault, which begins with its
-    last part.
+    Each host reports its part of a partition or power cut separately. The parts are merged into a
+    single fault that starts when the last part does.
     """
     parts: dict[object, list[Fault]] = defaultdict(list)
     for place, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):
         parts[fault["id"] if fault["target"] == fault.get("id") else place].append(fault)
     spans = []
     for key, own in parts.items():
-        widest = max(own, key=lambda part: len(part["text"]))  # of a partition, the host cut off
+        widest = max(own, key=lambda part: len(part["text"]))  # picks a partition's isolated host
         host, target, text = (widest[name] for name in ("host", "target", "text"))
         where = (host, target)
         if key == target and (kind := widest.get("fault", "partition")):

@@ -1,8 +1,8 @@
-"""The operations of a history in a file that threads and processes append to.
+"""An append-only log of operations, shared between threads and processes.
 
-Each operation has a record from its begin and one from its end, so a process that is killed leaves
-all that it may have done. A record is a line: ID, BEGUN or ENDED, and the operation as JSON, each
-followed by a tab. One that was cut short lacks a tab.
+Each operation is logged when it starts and again when it finishes, so even a killed process leaves
+a record of everything it may have done. A record is one line with three tab-terminated fields: an
+ID, BEGUN or ENDED, and the operation as JSON. A missing tab identifies a truncated record.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from faultline.history.operation import UNKNOWN
 from provision.connect.unnamed_file import unnamed_file
 
 BEGUN, ENDED = "begun", "ended"
-#: Bytes that are read at once.
+#: The number of bytes to read at a time.
 CHUNK = 1 << 20
 
 
 class Journal:
-    """A new journal, or that of an inherited file descriptor."""
+    """An operation log backed by a new temporary file or an inherited file descriptor."""
 
     def __init__(self, descriptor: int | None = None) -> None:
         if descriptor is None:
@@ -37,24 +37,24 @@ class Journal:
         raise TypeError("A History cannot be pickled. Fork the process, or use cluster.clients().")
 
     def append(self, identifier: str, state: str, line: str) -> None:
-        """Append a record by one write, into which the kernel mixes no other."""
+        """Append a record in a single write, so that concurrent records cannot interleave."""
         record = f"\n{identifier}\t{state}\t{line}\t".encode()
         if os.write(self.descriptor, record) < len(record):
             raise MemoryError("There is no space left to record the history.")
 
     def lines(self, now: Callable[[], float]) -> list[str]:
-        """Return the operations in the order of their ends; last those that still run."""
+        """Return the finished operations in completion order, followed by any still running."""
         ended, running = self._read()
         return [*ended, *(_unanswered(line, ended=now()) for line in running.values())]
 
     def end_running(self, prefix: str, now: float, error: str) -> None:
-        """End the operations of a dead process, whose IDs begin with ``prefix``."""
+        """Mark a dead process's pending operations as unknown. Their IDs start with ``prefix``."""
         for identifier, line in self._read()[1].items():
             if identifier.startswith(prefix):
                 self.append(identifier, ENDED, _unanswered(line, ended=now, error=error))
 
     def _read(self) -> tuple[list[str], dict[str, str]]:
-        """Return the operations that have ended, and by ID those that have not."""
+        """Return a list of finished operations, and a dictionary of pending operations by ID."""
         ended: list[str] = []
         running: dict[str, str] = {}
         size, rest = os.fstat(self.descriptor).st_size, b""

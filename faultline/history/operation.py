@@ -1,4 +1,4 @@
-"""An operation, and the file of a history: a line of JSON for each."""
+"""Operations and the history file format, which has one JSON object per line."""
 
 from __future__ import annotations
 
@@ -18,22 +18,26 @@ from provision.reporting.formats import plural, sentence
 #: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
 #: time.
 OK, FAIL, UNKNOWN = "ok", "fail", "unknown"
-#: Values of ``kind`` that the judges know. A chaos run has others.
+#: The values of ``kind`` that the consistency checkers support. Chaos runs use additional kinds.
 REGISTERS, SETS = ("write", "read", "swap"), ("add", "read_all")
 READS = ("read", "read_all")
-#: Seconds since 1970 are in this range from 2001 to 2286.
+#: The range of plausible Unix timestamps, covering the years 2001 to 2286.
 EARLIEST, LATEST = 1e9, 1e10
-#: Most characters of a value that people see.
+#: Values longer than this many characters are truncated for display.
 SHOWN = 60
 
 
 @dataclass
 class Operation:
-    """One operation.
+    """One operation in a history.
 
-    ``process`` did it, one operation at a time; ``of`` is its key, job or command. ``began`` and
-    ``ended`` are seconds since the epoch, or since the start of a chaos run. ``value`` is what was
-    written or read: [old, new] for a swap. ``error`` says why there is no answer.
+    - ``process``: the client that performed it. Each client performs one operation at a time.
+    - ``kind``: the type of operation, such as "read" or "write".
+    - ``of``: the key, job or command that it applies to.
+    - ``began``, ``ended``: seconds since the epoch, or since the start of a chaos run.
+    - ``result``: "ok", "fail" (it had no effect) or "unknown" (it may have had an effect).
+    - ``value``: the value written or read, or [old, new] for a swap.
+    - ``error``: why the operation did not succeed.
     """
 
     process: str
@@ -46,11 +50,11 @@ class Operation:
     error: str = ""
 
     def fail(self, reason: str = "") -> None:
-        """Say that the operation certainly had no effect."""
+        """Mark the operation as failed. Only call this if it definitely had no effect."""
         self.result, self.error = FAIL, reason
 
     def __str__(self) -> str:
-        """Return what it did: `write x 5`, `swap x 5 -> 6`, `read x: 6`."""
+        """Describe the operation, such as `write x 5`, `swap x 5 -> 6` or `read x: 6`."""
         value = repr(self.value)
         if self.kind == "swap":
             value = f"{self.value[0]!r} -> {self.value[1]!r}"
@@ -60,7 +64,7 @@ class Operation:
         return f"{self.kind} {self.of}{separator}{shortened(value)}"
 
     def line(self) -> str:
-        """Return the operation as JSON, without an empty error."""
+        """Serialize the operation as JSON, omitting ``error`` if it is empty."""
         fields = {name: value for name, value in vars(self).items() if name != "error" or value}
         return json.dumps(fields | {"value": plain(self.value)})
 
@@ -70,7 +74,7 @@ def shortened(value: str) -> str:
 
 
 class _Line(msgspec.Struct, gc=False):
-    """An operation as any language may write it. Other keys are ignored."""
+    """The schema for one line of a history file. Unknown keys are ignored."""
 
     process: str | int
     kind: str
@@ -86,12 +90,12 @@ _decode = msgspec.json.Decoder(_Line).decode
 
 
 def read(text: str, file: str = "history", *, strict: bool = False) -> list[Operation]:
-    """Parse a history. Raises UsageError, which names the file and the line.
+    """Parse a history. Raises UsageError with the file name and line number if it is malformed.
 
-    ``strict`` also refuses kinds that no judge knows, and times that are no seconds since 1970.
+    With ``strict``, also reject unsupported kinds and times that are not Unix timestamps.
     """
     operations = []
-    # Not `splitlines`: it would copy the text, and also split at U+2028 inside a string.
+    # Avoid `splitlines`, which would copy the text and also split at U+2028 inside a string.
     for number, found in enumerate(re.finditer(r"(?m)^.*", text.removeprefix("\ufeff")), 1):
         if not (line := found[0].strip()):
             continue
@@ -104,10 +108,10 @@ def read(text: str, file: str = "history", *, strict: bool = False) -> list[Oper
 
 
 def _operation(text: str, strict: bool) -> Operation:
-    """Parse a line. Raises ValueError."""
+    """Parse one line of a history. Raises ValueError if it is invalid."""
     try:
         line = _decode(text)
-    except ValueError:  # Python also writes NaN and lone surrogates, which msgspec refuses
+    except ValueError:  # Python's json can write NaN and lone surrogates, which msgspec rejects
         line = msgspec.convert(_loads(text), _Line)
     if not -math.inf < line.began <= line.ended < math.inf:
         if line.ended < line.began:
@@ -134,14 +138,14 @@ def _operation(text: str, strict: bool) -> Operation:
 def _loads(text: str) -> Any:
     try:
         return json.loads(text)
-    except json.JSONDecodeError as error:  # its message would name line 1
+    except json.JSONDecodeError as error:  # the original message would always say "line 1"
         raise ValueError(
             f"Invalid JSON: {error.msg.removesuffix(' at')} at column {error.colno}."
         ) from None
 
 
 def _require_known(line: _Line) -> None:
-    """Raise ValueError if the judges or a timeline would misread the line."""
+    """Raise ValueError if the checkers or the timeline would misinterpret the line."""
     if line.began < EARLIEST:
         raise ValueError(
             f"'began' must be in seconds since 1970, got {line.began:g}. Add the start time to"

@@ -1,4 +1,4 @@
-"""`faultline.History`: clients record their operations, and a judge says if the answers fit."""
+"""`faultline.History`, which records client operations and checks them for consistency."""
 
 from __future__ import annotations
 
@@ -13,58 +13,68 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from faultline.history.checker import judge
+from faultline.history.environment import Environment
 from faultline.history.journal import BEGUN, ENDED, Journal
-from faultline.history.judges import judge
 from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, UNKNOWN, Operation, read
-from faultline.history.surroundings import Surroundings
 from faultline.history.values import plain
 from faultline.history.verdict import Verdict
 
-#: Gets verdicts that are not valid, and clients that hang.
+#: Used to report invalid or unknown verdicts, and hung clients.
 LOG = logging.getLogger("faultline")
 NoAnswer = type[Exception] | tuple[type[Exception], ...]
 
 
 def clock() -> float:
-    """Return the seconds of the machine's monotonic clock, which no library for tests freezes."""
+    """Read the system's monotonic clock directly, bypassing libraries that freeze time in tests."""
     return time.clock_gettime(time.CLOCK_MONOTONIC)
 
 
 def wall_clock() -> float:
-    """Return the seconds since the epoch, also under freezegun."""
+    """Return the real Unix time, even under freezegun."""
     return time.clock_gettime(time.CLOCK_REALTIME)
 
 
 class History:
-    """The operations of threads and forked processes, each the block of a `with` statement.
+    """A record of client operations that can be checked for consistency.
 
-    with history.write("x", 5): ...           with history.swap("x", 5, 6) as swap: ...
-    with history.read("x") as read: read.value = ...
-    with history.add("orders", 17): ...       with history.read_all("orders") as read: ...
+    Wrap each request to your system in a `with` block, then call `judge`::
 
-    After a block that raises, an operation may have had an effect or not. OSError, HTTPException
-    and the types in ``no_answer`` end only the block; all other exceptions go on to the caller.
+        history = faultline.History()
+        with history.write("x", 5):
+            store.put("x", 5)
+        with history.read("x") as read:
+            read.value = store.get("x")
+        assert history.judge()
+
+    Use `write`, `read` and `swap` for registers, and `add` and `read_all` for sets. A history can
+    be shared between threads and forked processes.
+
+    If a block raises an exception, the checker assumes that the operation may or may not have taken
+    effect. OSError, HTTPException and any types in ``no_answer`` are treated as a missing response
+    and suppressed. All other exceptions propagate.
     """
 
     def __init__(self, *, no_answer: NoAnswer = ()) -> None:
         self._no_answer = (no_answer,) if isinstance(no_answer, type) else tuple(no_answer)
         self._journal, self._numbers = Journal(), itertools.count()
         self._zero, self._epoch = clock() - wall_clock(), 0.0
-        self._pid, self._surroundings = os.getpid(), Surroundings()
-        self._name = ""  # of the client whose process this is
-        self._clients: Collection[str] = ()  # each must have had an answer, even to one operation
+        self._pid, self._environment = os.getpid(), Environment()
+        self._name = ""  # the client's name, if this is a client process
+        # These clients must get a response, even if they attempt only one operation.
+        self._clients: Collection[str] = ()
 
     def begin(self) -> None:
-        """Count all times from now on, instead of since the epoch."""
+        """Measure time from this moment instead of from the Unix epoch."""
         self._zero, self._epoch = clock(), wall_clock()
 
     def now(self) -> float:
         return round(clock() - self._zero, 6)
 
     def lines(self) -> str:
-        """Return a line of JSON for each operation, in the order of their ends.
+        """Return the history as JSON Lines, in order of completion.
 
-        Operations that still run are the last, with an unknown result.
+        Operations that are still running come last, with an unknown result.
         """
         return "\n".join([*self._journal.lines(self.now), ""])
 
@@ -75,9 +85,10 @@ class History:
 
     @contextmanager
     def operation(self, process: str, kind: str, of: str, value: Any = None) -> Iterator[Operation]:
-        """Record what the block does. With `...` as the value, the block has to set it.
+        """Record a `with` block as an operation of any kind.
 
-        A value counts as it was when the block began, unless the block sets another.
+        If ``value`` is `...`, the block must set the operation's value. Otherwise, the value is
+        copied on entry, so later mutations are ignored unless the block assigns a new value.
         """
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
         operation, before = Operation(process, kind, of, self.now(), 0.0, OK, value), plain(value)
@@ -86,7 +97,7 @@ class History:
             yield operation
             if operation.value is ... and operation.result == OK:
                 operation.fail("the block did not set a value")
-            elif isinstance(operation.value, Iterator):  # it may ask the system only now
+            elif isinstance(operation.value, Iterator):  # a lazy result may still send requests
                 operation.value = list(operation.value)
         except BaseException as error:
             if operation.result != FAIL:
@@ -103,7 +114,7 @@ class History:
 
     @contextmanager
     def _ask(self, kind: str, key: object, value: Any = ...) -> Iterator[Operation]:
-        from http.client import HTTPException  # noqa: PLC0415 - slow, and `fab` needs none
+        from http.client import HTTPException  # noqa: PLC0415 - slow, and unused by `fab`
 
         no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
         of = plain(key) if isinstance(key, bytes) else str(key)
@@ -119,7 +130,7 @@ class History:
             raise
 
     def _client(self) -> str:
-        """Return the name of the thread that calls, which no other process has."""
+        """Return a name for the calling thread that is unique across processes."""
         thread = threading.current_thread()
         name = thread.name
         if self._name:
@@ -127,45 +138,57 @@ class History:
         return name if os.getpid() == self._pid else f"{name}/{os.getpid()}"
 
     def write(self, key: object, value: Any) -> AbstractContextManager[Operation]:
-        """Record that the block writes a register."""
+        """Return a context manager that records a write of ``value`` to the register ``key``."""
         return self._ask("write", key, value)
 
     def read(self, key: object) -> AbstractContextManager[Operation]:
-        """Record that the block reads a register, and sets `value`: None if it has none yet."""
+        """Return a context manager that records a read of the register ``key``.
+
+        In the block, set the operation's `value` to the result, or to None if the register is
+        empty.
+        """
         return self._ask("read", key)
 
     def swap(self, key: object, old: Any, new: Any) -> AbstractContextManager[Operation]:
-        """Record that the block replaces ``old`` by ``new``, or else calls fail()."""
+        """Return a context manager that records a compare-and-swap from ``old`` to ``new``.
+
+        If the comparison fails, call the operation's `fail()` method in the block.
+        """
         return self._ask("swap", key, [old, new])
 
     def add(self, key: object, element: Any) -> AbstractContextManager[Operation]:
-        """Record that the block adds an element to a set."""
+        """Return a context manager that records adding ``element`` to the set ``key``."""
         return self._ask("add", key, element)
 
     def read_all(self, key: object) -> AbstractContextManager[Operation]:
-        """Record that the block reads a set, and sets `value` to all its elements."""
+        """Return a context manager that records a read of the whole set ``key``.
+
+        In the block, set the operation's `value` to the elements that were returned.
+        """
         return self._ask("read_all", key)
 
     def judge(self, seconds: float = 60) -> Verdict:
-        """Judge all registers and sets; in a test with the fixture, together with its faults.
+        """Check all registers and sets, and return a `Verdict`.
 
-        A search that takes longer than ``seconds`` ends as unknown.
+        Only a valid verdict is truthy, so you can write `assert history.judge()`. In a test that
+        uses the `faultline_cluster` fixture, the test's faults are taken into account. The verdict
+        is unknown if there is too little evidence, or if the check takes longer than ``seconds``.
         """
         return self._judge(REGISTERS + SETS, seconds)
 
     def judge_registers(self, seconds: float = 60) -> Verdict:
-        """Judge if all answers fit one order of the operations, each between its begin and end."""
+        """Check that the register operations are linearizable. See `judge` for details."""
         return self._judge(REGISTERS, seconds)
 
     def judge_sets(self) -> Verdict:
-        """Judge if the last reads have each element whose add was acknowledged or seen."""
+        """Check that each set's final reads contain every acknowledged or observed element."""
         return self._judge(SETS)
 
     def _judge(self, kinds: tuple[str, ...], seconds: float = 60) -> Verdict:
         operations = read(self.lines())
-        faults, gaps = (Surroundings.present or self._surroundings).of(operations, self._epoch)
+        faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
         clients = sorted({one.process for one in operations}.intersection(self._clients))
         verdict = judge(operations, seconds, kinds, faults, clients, gaps)
-        if not verdict:  # pytest shows only a part of an assertion's value
+        if not verdict:  # log it in full, because pytest truncates values in assertions
             LOG.warning("%s", verdict)
         return verdict

@@ -1,6 +1,6 @@
-"""Judge one set. Pure.
+"""Check a set for lost or unexpected elements.
 
-Jepsen's checkers `set` and `set-full` ask the same (https://github.com/jepsen-io/jepsen).
+This corresponds to Jepsen's `set` and `set-full` checkers (https://github.com/jepsen-io/jepsen).
 """
 
 from __future__ import annotations
@@ -15,12 +15,13 @@ from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from provision.reporting.formats import plural
 
 
-def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
-    """Return None if the set is valid.
+def check_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
+    """Check a set. Return None if it is valid, or a verdict otherwise.
 
-    No read has an element more often than it was added. An element whose add was acknowledged, or
-    that a read has shown, is in the final reads. A client's last read is final if it began after
-    the last add had ended, so a client may poll until the set converges.
+    No read may contain more copies of an element than were added. Every element that was
+    acknowledged or observed must appear in the final reads. Only a client's last read counts as
+    final, and only if it started after the last add finished, so clients can poll until the set
+    converges.
     """
     adds: dict[str, list[Operation]] = defaultdict(list)
     for add in operations:
@@ -30,7 +31,7 @@ def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
     changes = (one for one in operations if one.kind == "add" and one.result != FAIL)
     until = max((add.ended for add in changes), default=0)
     finals = {one.process: one for one in answered if one.kind == "read_all" and one.began > until}
-    known: dict[str, Operation] = {}  # with the first operation that knew the element
+    known: dict[str, Operation] = {}  # the first operation that confirmed each element
     for one in answered:
         if one.kind == "add":
             known.setdefault(canonical(one.value), one)
@@ -63,7 +64,7 @@ def judge_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
 def _surplus(
     name: str, read: Operation, text: str, times: int, adds: Sequence[Operation]
 ) -> Verdict | None:
-    """Return an error if a read has an element more often than its adds explain."""
+    """Return an invalid verdict if a read contains more copies of an element than were added."""
     possible = sum(add.result != FAIL and add.began <= read.ended for add in adds)
     if times <= possible:
         return None

@@ -1,4 +1,4 @@
-"""The smallest part of a list that still fails. Pure."""
+"""Minimize a failing input with delta debugging."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ T = TypeVar("T")
 
 
 def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
-    """Return items that fail together, none of which can be left out. All ``items`` must fail.
+    """Return a failing subset of ``items`` from which no single item can be removed.
 
-    Zeller and Hildebrandt: Simplifying and Isolating Failure-Inducing Input, 2002 (ddmin).
+    The full list must fail to begin with. This is the ddmin algorithm from Zeller and Hildebrandt,
+    Simplifying and Isolating Failure-Inducing Input, 2002.
     """
     parts = 2
     while items:

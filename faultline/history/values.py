@@ -1,4 +1,4 @@
-"""The values of operations: how they are stored, and when two are equal."""
+"""Normalize operation values for storage and comparison."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from numbers import Integral, Real
 from typing import Any
 
 _SCALARS = frozenset((str, int, float, bool, type(None)))
-#: In the `repr` of an object that defines none.
+#: Matches the default `repr` of an object.
 _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
 
 
 def plain(value: Any) -> Any:
-    """Return a copy of a value that has only the types of JSON. It uses up an iterator.
+    """Return a copy of a value that uses only JSON types. Iterators are consumed.
 
-    Bytes become text, as clients read bytes where they wrote text. A set becomes a sorted list, and
-    an object of another type its `repr`.
+    Bytes are decoded, because clients often write strings and read back bytes. Sets become sorted
+    lists, and unsupported objects are replaced by their `repr`.
     """
     if type(value) in _SCALARS:
         return value
@@ -31,7 +31,7 @@ def plain(value: Any) -> Any:
         return sorted(map(plain, value), key=canonical)
     if isinstance(value, Collection | Iterator) and not isinstance(value, str):
         return [*map(plain, value)]
-    return None if value is ... else _scalar(value)  # `...`: nobody has set it
+    return None if value is ... else _scalar(value)  # `...` means that the value was never set
 
 
 def _text(value: bytes) -> str:
@@ -47,11 +47,11 @@ def _key(key: Any) -> str:
 
 def _scalar(value: Any) -> str | float:
     if isinstance(value, str):
-        return str.__str__(value)  # of an enumeration its value, not its name
+        return str.__str__(value)  # for an enum, this gives the value rather than the name
     if isinstance(value, Decimal) and value.is_finite():
         if value == int(value):
             return int(value)
-        # Two decimals must not become one float.
+        # Distinct decimals must not be rounded to the same float.
         return float(value) if Decimal(str(float(value))) == value else f"{value:f}".rstrip("0")
     if isinstance(value, Real):
         return int(value) if isinstance(value, Integral) else float(value)
@@ -59,7 +59,7 @@ def _scalar(value: Any) -> str | float:
 
 
 def canonical(value: Any) -> str:
-    """Return a plain value as JSON: the same text for values that Python calls equal."""
+    """Serialize a normalized value so that values that are equal in Python give the same JSON."""
     if type(value) is int:
         return str(value)
     if type(value) is str:
@@ -68,7 +68,7 @@ def canonical(value: Any) -> str:
 
 
 def _with_integers(value: Any) -> Any:
-    """Return a plain value with 1 for each 1.0 and True."""
+    """Recursively convert booleans and whole-number floats to integers."""
     if isinstance(value, list | tuple):
         return [*map(_with_integers, value)]
     if isinstance(value, dict):
@@ -78,9 +78,10 @@ def _with_integers(value: Any) -> Any:
 
 
 def address_in(value: Any) -> str:
-    """Return the part of a plain value that is an object's address in memory, or "".
+    """Return the first default object `repr` in a value, or "" if there is none.
 
-    Equal objects have different addresses, and different objects may have the same in turn.
+    A default `repr` contains a memory address, which is useless for comparison. Equal objects can
+    have different addresses, and addresses can be reused.
     """
     if isinstance(value, str):
         return found[0] if " at 0x" in value and (found := _ADDRESS.search(value)) else ""

@@ -1,4 +1,4 @@
-"""A verdict: valid, invalid or unknown, why, and on what evidence."""
+"""The verdict of a check, with its reason and supporting evidence."""
 
 from __future__ import annotations
 
@@ -11,18 +11,22 @@ from faultline.history.operation import FAIL, OK, Operation
 from provision.reporting.result import Result
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
-#: Most sentences in a reason.
+#: The maximum number of reasons to list in a verdict.
 REASONS = 5
 A = TypeVar("A", bound=Mapping[str, object])
 
 
 @dataclass(frozen=True, repr=False)
 class Verdict:
-    """``verdict`` is valid, invalid or unknown, and ``reason`` says why; only a valid one is true.
+    """The result of checking a history. It is truthy only if the history is valid.
 
-    ``witness`` is a small part of the history, in the order of begins, that proves an error by
-    itself. The history began at ``start``. ``lost`` has the operation that acknowledged each
-    element which a set has lost.
+    - ``verdict``: "valid", "invalid" or "unknown".
+    - ``reason``: a human-readable explanation.
+    - ``witness``: a few operations that are enough to prove a violation, sorted by start time.
+    - ``start``: the time at which the history started.
+    - ``evidence``: operation counts per client and per fault.
+    - ``lost``: for each element that a set lost, the operation that acknowledged it.
+    - ``given``: the additional inputs needed to repeat the check.
     """
 
     verdict: str
@@ -34,13 +38,15 @@ class Verdict:
     given: Circumstances = field(default=Circumstances(), hash=False)
 
     @classmethod
-    def of(cls, wrong: Sequence[str], doubts: Sequence[str], right: str = "") -> Verdict:
-        """Return invalid if anything is wrong, else unknown if there is a doubt, else valid."""
-        reasons = [*dict.fromkeys(wrong or doubts)]
+    def of(cls, wrong: Sequence[str], inconclusive: Sequence[str], right: str = "") -> Verdict:
+        """Combine findings into a verdict. Violations take precedence over inconclusive checks."""
+        reasons = [*dict.fromkeys(wrong or inconclusive)]
         if len(reasons) > REASONS:
             reasons[REASONS:] = [f"and {len(reasons) - REASONS:,} more"]
         reasons[:-1] = [reason.removesuffix(".") for reason in reasons[:-1]]
-        return cls(INVALID if wrong else UNKNOWN if doubts else VALID, "; ".join(reasons) or right)
+        return cls(
+            INVALID if wrong else UNKNOWN if inconclusive else VALID, "; ".join(reasons) or right
+        )
 
     def __bool__(self) -> bool:
         return self.verdict == VALID
@@ -70,7 +76,7 @@ class Verdict:
         }
 
     def result(self, answer: A, lines: Sequence[str]) -> Result[A]:
-        """Return the result of a command, with exit code 1 if invalid and 2 if unknown."""
+        """Convert the verdict to a command result, with exit code 1 if invalid or 2 if unknown."""
         text = "\n".join(lines)
         return Result(
             answer,

@@ -1,9 +1,13 @@
-"""Declare commands: typed methods of `faultline.Cluster`, which check their values and call an
-operation. They import it themselves, as to import all takes longer than most commands.
+"""Decorators for declaring commands.
 
-For `fab`, each parameter is an option: its name, default and help are the parameter's. Parameters
-before `*` need no name on the command line. A TypedDict has options of several commands.
-Annotations are read, so these modules do not postpone them.
+A command is a typed method of `faultline.Cluster` that validates its arguments and calls an
+operation. Operations are imported lazily, because importing all of them takes longer than running
+most commands.
+
+Each parameter becomes a `fab` option with the same name and default, and takes its help from the
+annotation. Parameters before `*` are positional. Shared options are grouped in a TypedDict.
+
+Annotations are read at runtime, so command modules must not postpone their evaluation.
 """
 
 import inspect
@@ -28,9 +32,13 @@ Options = dict[str, Any]
 
 
 class Error(CommandError):
-    """A command failed, or has only a part of the answer. ``answer`` is the object of `--json`."""
+    """Raised when a command fails or returns an incomplete result.
 
-    __module__ = "faultline"  # the name under which users catch it and see it
+    - ``exit_code``: the code that the command would exit with.
+    - ``answer``: the data that the command would print with `--json`, including any partial result.
+    """
+
+    __module__ = "faultline"  # show the public name in tracebacks
 
     def __init__(
         self, message: str, exit_code: int = 2, answer: dict[str, Any] | None = None
@@ -40,7 +48,10 @@ class Error(CommandError):
 
 
 class Commands:
-    """The `self` in the body of a command. Each call has one of its own, without other commands."""
+    """The context that a command's body receives as `self`.
+
+    Each call gets a fresh instance, which has no command methods.
+    """
 
     def __init__(self, inventory: str | None, listener: Listener) -> None:
         self._path, self._listener = inventory, listener
@@ -53,13 +64,13 @@ class Commands:
         return inventory
 
     def _call(self, command: "Command", options: Options) -> dict[str, Any]:
-        """Run a command for a program, and return its answer. Raises Error."""
+        """Run a command for a Python caller and return its data. Raises Error on failure."""
         raise NotImplementedError
 
 
 @dataclass(frozen=True)
 class Reply:
-    """The end of a command, for a program: answer, exit code, and the reason unless that is 0."""
+    """A command's outcome for a Python caller: its data, exit code and any error message."""
 
     answer: dict[str, Any]
     code: int
@@ -72,9 +83,10 @@ class Reply:
 
 @dataclass
 class Command:
-    """A declared command. `own_process` and `no_cluster` set the fields of these names.
+    """A command declaration.
 
-    An alias has the body of another command, and `preset` values for some of its options.
+    The `own_process` and `no_cluster` decorators set the corresponding fields. An alias shares
+    another command's body and fixes some of its options through `preset`.
     """
 
     body: Callable[..., AnyResult]
@@ -86,7 +98,7 @@ class Command:
 
     @cached_property
     def parameters(self) -> dict[str, inspect.Parameter]:
-        """The body's parameters; those of the group replace `**options: Unpack[GROUP]`."""
+        """The command's parameters, with `**options: Unpack[GROUP]` expanded."""
         _, *found = inspect.signature(self.body).parameters.values()
         if found and found[-1].kind is inspect.Parameter.VAR_KEYWORD:
             (group,) = get_args(found.pop().annotation)
@@ -97,7 +109,7 @@ class Command:
         return {one.name: one for one in found if one.name not in self.preset}
 
     def checked(self, options: Options) -> Options:
-        """Return the options that are set, with plain values. Raises UsageError."""
+        """Normalize the options and drop unset ones. Raises UsageError for invalid options."""
         if unknown := options.keys() - self.parameters.keys():
             known = ", ".join(self.parameters)
             hint = f"Choose from {known}." if known else "This command takes no options."
@@ -109,11 +121,14 @@ class Command:
         }
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
-        """Run the body in this process, with options that are `checked`."""
+        """Run the command in this process. The options must have gone through `checked`."""
         return self.body(Commands(inventory, listener), **options, **self.preset)
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
-        """Run the body in this process, for a program. Raises KeyboardInterrupt."""
+        """Run the command in this process and return its result or error as a `Reply`.
+
+        Raises KeyboardInterrupt if the command was interrupted.
+        """
         listener = Listener()
         try:
             with expected():
@@ -124,18 +139,18 @@ class Command:
             raise KeyboardInterrupt
         reason = result.unknown or result.failed
         more = [warning for warning in listener.warnings if warning not in reason]
-        answer = json.loads(json.dumps(result.answer))  # with lists for tuples, as in `--json`
+        answer = json.loads(json.dumps(result.answer))  # turn tuples into lists, as `--json` does
         return Reply(answer, code_of(result), with_program_name("\n".join([reason, *more])))
 
 
 def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concatenate[Any, P], A]:
-    """Declare a command. In Python it returns the answer of its result, or raises Error."""
+    """Declare a method as a command. Python callers get the result's data, or an Error is raised."""
     declared = Command(body, body.__name__.replace("_", "-"), body.__doc__ or "")
 
     @wraps(body)
     def method(self: Commands, /, *values: P.args, **options: P.kwargs) -> A:
         __tracebackhide__ = True  # pytest then shows the caller's line
-        inspect.signature(body).bind_partial(self, *values)  # raises TypeError for too many
+        inspect.signature(body).bind_partial(self, *values)  # rejects extra positional arguments
         given = dict(zip(declared.parameters, values, strict=False), **options)
         return cast(A, self._call(declared, given))
 
@@ -144,7 +159,7 @@ def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concaten
 
 
 def alias(method: F, name: str, *, process: str, example: str) -> F:
-    """Declare a short command that is exactly `method` with `--process PROCESS`."""
+    """Declare a shorthand for calling `method` with `--process PROCESS`."""
     original: Command = method.command  # type: ignore[attr-defined]
     description = inspect.cleandoc(original.doc).rpartition("Example:")[0]
     heading = f"Alias for `{original.name} --process {process}`."
@@ -163,7 +178,7 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
 
 
 def own_process(method: F) -> F:
-    """Keep a command out of its caller's process: it forks, sets signals, or leaves daemons."""
+    """Run a command in a separate process because it forks, handles signals or starts daemons."""
     method.command.own_process = True  # type: ignore[attr-defined]
     return method
 

@@ -1,4 +1,4 @@
-"""Faults that last: in Python, `with` ends them with the block."""
+"""Context manager support for faults, so that a `with` block heals its fault on exit."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -12,17 +12,21 @@ if TYPE_CHECKING:
     from faultline.faults.answers import Lasting
 
 P = ParamSpec("P")
-#: The keys of all answers that a `Fault` can be (faults/answers.py).
+#: Every key that a `Fault` can contain (see faults/answers.py).
 Key = Literal[
     "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
     "id", "seconds", "cuts", "links", "firewall", "reachability", "round_trip_ms",
 ]  # fmt: skip
-#: The faults on processes that open blocks hold, by ID: their inventory, kind, host and target.
+#: Process faults held by open `with` blocks, as {ID: (inventory, kind, host, target)}.
 _held: dict[str, tuple[object, ...]] = {}
 
 
 class Fault(dict[Key, Any]):
-    """The answer of a command that began a fault. `with` ends the fault with the block."""
+    """The result of injecting a fault.
+
+    This is a dictionary with the same keys as the command's `--json` output. Use it as a context
+    manager to heal the fault at the end of a block, or call `end` to heal it explicitly.
+    """
 
     def __init__(self, cluster: Any, answer: Mapping[Any, object], began: float) -> None:
         super().__init__(answer)
@@ -31,21 +35,24 @@ class Fault(dict[Key, Any]):
         self._parts: list[Lasting] = faults
 
     def __enter__(self) -> Self:
-        """Raises Error for a kill or power cut that does not last; `kill_redis` allows that."""
+        """Hold the fault until the block exits.
+
+        Raises Error for a kill or power cut without a duration, unless only Redis was killed.
+        """
         if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
             raise Error(
                 "Killed processes restart immediately. Pass for_=SECONDS to keep them down during"
                 " the block."
             )
         for part in self._parts:
-            if part["target"] != part["id"]:  # faults of links and hosts add up
+            if part["target"] != part["id"]:  # link and host faults can overlap safely
                 _held[part["id"]] = _place(self._cluster, part)
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
-        """Raises Error if the fault cannot be ended, or its deadline came before."""
+        """Heal the fault. Raises Error if that fails, or if the fault expired during the block."""
         lasted = time.monotonic() - self._began
         limits = [fault["seconds_left"] for fault in self.end()]
         if error is None and limits and lasted > min(limits):
@@ -55,9 +62,9 @@ class Fault(dict[Key, Any]):
             )
 
     def end(self) -> list["Lasting"]:
-        """End the fault, and return the parts that had ended before.
+        """Heal the fault, and return any parts of it that were already inactive.
 
-        Raises Error if a host cannot end it, or does not answer.
+        Raises Error if a host is unreachable or fails to heal the fault.
         """
         if not self._parts:
             return []
@@ -81,9 +88,10 @@ def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
 def lasting(
     method: Callable[Concatenate[Any, P], Mapping[str, object]],
 ) -> Callable[Concatenate[Any, P], Fault]:
-    """Make a command return a `Fault`, which in Python begins on all its targets or on none.
+    """Make a command return a `Fault` to Python callers.
 
-    It is refused where it would replace the fault of an open block.
+    If injection fails on any target, it is rolled back on the others. The command raises Error
+    rather than replace a fault that is held by an open `with` block.
     """
 
     @wraps(method)
@@ -97,7 +105,7 @@ def lasting(
                         " an outer block. Call end() on that fault before replacing it."
                     )
             if "seed" in plan:
-                options["seed"] = plan["seed"]  # the same random choice
+                options["seed"] = plan["seed"]  # pick the same targets as the dry run
         began = time.monotonic()
         try:
             return Fault(self, method(self, *values, **options), began)

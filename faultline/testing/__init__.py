@@ -1,1 +1,1 @@
-"""Test other systems from pytest: the session's cluster and its clients. Runs on the controller."""
+"""Clusters and clients for testing other systems from pytest. Runs on the controller."""

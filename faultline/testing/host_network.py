@@ -1,4 +1,4 @@
-"""Sockets of this program in the network of a host on this machine."""
+"""Create sockets inside a local host's network namespace."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from typing import Any
 from provision import own_namespaces
 from provision.connect.netns import NAMESPACES, enter
 
-#: The request for a socket's network namespace, as a file.
+#: The ioctl that returns a file descriptor for a socket's network namespace.
 SIOCGSKNS = 0x894C
 
 
 @contextmanager
 def inside(namespace: Path) -> Iterator[None]:
-    """Make this thread's new sockets in a network namespace, named by a file.
+    """Create this thread's new sockets in the network namespace at the given path.
 
-    Raises OSError if this program may not, or there is none.
+    Raises OSError if the namespace does not exist or permission is denied.
     """
     os.stat(namespace)
     if own_namespaces.is_only_user():
@@ -51,9 +51,10 @@ _init, _start = socket.socket.__init__, threading.Thread.start
 
 @contextmanager
 def _python_sockets(namespace: Path) -> Iterator[None]:
-    """Have other threads enter the namespace, and make the sockets there.
+    """Create sockets from short-lived helper threads that enter the namespace.
 
-    An ordinary user's thread could not return: this machine's network is not the user's own.
+    The calling thread cannot enter it directly, because an unprivileged thread is not allowed to
+    switch back to the machine's network.
     """
     socket.socket.__init__ = _init_inside  # type: ignore[method-assign]
     threading.Thread.start = _start_inside  # type: ignore[method-assign]
@@ -65,7 +66,7 @@ def _python_sockets(namespace: Path) -> Iterator[None]:
 
 
 def _start_inside(self: threading.Thread) -> None:
-    """Start a thread that makes its sockets where this one does, as the kernel has it for root."""
+    """Start a thread that inherits this thread's namespace, as it would when running as root."""
     if namespace := _thread.namespace:
         run = self.run
 
@@ -105,9 +106,10 @@ def _init_inside(
 
 @contextmanager
 def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
-    """Refuse connections to hosts by Python's sockets outside: they would leave this machine.
+    """Block Python sockets outside the cluster from connecting to host addresses.
 
-    ``reasons`` has the error's message for each address, and ``tell`` gets it too: clients hide it.
+    Such connections would be routed off this machine. ``reasons`` maps each address to an error
+    message. The message is also passed to ``tell``, because clients often swallow exceptions.
     """
     home = os.stat("/proc/self/ns/net").st_ino
     if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
@@ -128,7 +130,10 @@ def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> 
 
 
 def _network(connection: socket.socket) -> int | None:
-    """Return the inode of a socket's network; None if it is another user's, as this machine's."""
+    """Return the inode of a socket's network namespace.
+
+    Return None if another user owns the namespace, as root owns the machine's main network.
+    """
     try:
         namespace = ioctl(connection, SIOCGSKNS)
     except OSError:

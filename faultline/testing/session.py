@@ -1,4 +1,4 @@
-"""The clusters of a pytest session, and the report about one after a failed test."""
+"""Manage the clusters in a pytest session, and report their state when a test fails."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ import pytest
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import destroy
 from faultline.faults.past_faults import exit_lines, lines
+from faultline.history.environment import Environment
 from faultline.history.recording import LOG, wall_clock
-from faultline.history.surroundings import Surroundings
 from faultline.history.verdict import Verdict
 from faultline.tasks.command import Error
-from faultline.testing.clients.block import surroundings
+from faultline.testing.clients.block import cluster_environment
 from faultline.testing.host_network import guarded
 from provision import own_namespaces
 from provision.connect.factory import abilities
@@ -30,9 +30,9 @@ from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
 
-#: Last lines of each program's log that a report has.
+#: How many lines from the end of each program's log to include in a report.
 LOG_LINES = 20
-#: `faults` counts back from its own start, which is at most this many seconds later.
+#: Extra time to look back, because `fab faults --last` is relative to when that command starts.
 MARGIN_SECONDS = 60
 
 
@@ -42,17 +42,17 @@ class SessionCluster:
         self._inventory = inventory
         self._began = wall_clock()
         self._verdicts: list[Verdict] = []
-        self._surroundings = surroundings(self.cluster)
+        self._environment = cluster_environment(self.cluster)
 
     def note_refusal(self, reason: str) -> None:
-        """Note that a connection from outside the hosts was refused."""
-        self._surroundings.refused.append((wall_clock(), reason))
+        """Record that a connection from outside the cluster was blocked."""
+        self._environment.refused.append((wall_clock(), reason))
 
     @contextmanager
     def test(self) -> Iterator[CoreCluster]:
-        """End all faults, and start the user's own programs anew. Keep verdicts for the report."""
+        """Heal all faults and restart user programs, then collect verdicts while the test runs."""
         self._began = wall_clock()
-        self._verdicts, self._surroundings = [], surroundings(self.cluster)
+        self._verdicts, self._environment = [], cluster_environment(self.cluster)
         with plain_errors():
             self.cluster.heal(all=True)
             if self._inventory.programs:
@@ -61,21 +61,21 @@ class SessionCluster:
                 self.cluster.wait_ready()
         self._began = wall_clock()
         LOG.addFilter(self._keep)
-        Surroundings.present = self._surroundings
+        Environment.current = self._environment
         try:
             yield self.cluster
         finally:
-            Surroundings.present = None
+            Environment.current = None
             LOG.removeFilter(self._keep)
 
     def exits(self) -> list[str]:
-        """Describe the exits of programs since the test's begin that no fault caused."""
+        """Describe any unexpected program exits since the test started."""
         if not self._inventory.programs:
             return []
         return exit_lines(self._past()["exits"], self._seconds)
 
     def _past(self) -> dict[str, Any]:
-        """Return the faults and exits since the test's begin, and why some are not known."""
+        """Return the faults and exits since the test started, plus any errors in fetching them."""
         last = wall_clock() - self._began + MARGIN_SECONDS
         past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
         return {
@@ -90,14 +90,16 @@ class SessionCluster:
         return f"{at - self._began:.3f} s"
 
     def _keep(self, record: logging.LogRecord) -> bool:
-        """Keep verdicts, and return False so that nobody else logs what the report shows."""
+        """Capture logged verdicts for the report, and filter them out to avoid duplicates."""
         verdicts = [one for one in record.args or () if isinstance(one, Verdict)]
         self._verdicts += verdicts
         return not verdicts
 
     def report(self) -> Iterator[tuple[str, str]]:
-        """Yield the title and text of each part of the report: verdicts, faults, and the programs'
-        logs. Its times count from the test's begin."""
+        """Yield (title, text) report sections for the verdicts, faults and program logs.
+
+        Times are relative to the start of the test.
+        """
         for verdict in self._verdicts:
             yield "verdict (times are from the start of the test)", verdict.text(self._began)
         try:
@@ -106,7 +108,7 @@ class SessionCluster:
             texts += exit_lines(past["exits"], self._seconds)
             texts += [f"could not query {name}: {why}" for name, why in past["errors"].items()]
             yield "faults during the test", "\n".join(texts) or "none"
-            for run in self._surroundings.runs:
+            for run in self._environment.runs:
                 yield "history, logs and timeline", str(run)
             for host in self._inventory.hosts:
                 for program in self._inventory.programs_of(host):
@@ -121,7 +123,7 @@ class SessionCluster:
 
 @contextmanager
 def plain_errors() -> Iterator[None]:
-    """Have pytest show the message of an expected error, without a traceback."""
+    """Report expected errors as test failures without a traceback."""
     try:
         yield
     except CommandError as error:
@@ -130,8 +132,10 @@ def plain_errors() -> Iterator[None]:
 
 @contextmanager
 def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[SessionCluster]:
-    """Provision the cluster of an inventory, by default of the one that `fab` takes. Destroy it at
-    the end, unless it was there before. Raises CommandError."""
+    """Provision a cluster, and destroy it afterwards unless it already existed.
+
+    If ``path`` is None, use the same inventory as `fab`. Raises CommandError on failure.
+    """
     inventory = open_inventory(str(path) if path else None, reaches_hosts=False)
     with inventory.path.open() as file:
         try:
@@ -144,9 +148,9 @@ def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[S
         session = SessionCluster(factory(inventory.path), inventory)
         stays = _exists(session.cluster, inventory)
         kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-        if kills:  # `timeout 600 pytest` sends it: end as after Ctrl-C
+        if kills:  # treat SIGTERM (from `timeout`, for example) like Ctrl-C
             signal.signal(signal.SIGTERM, signal.default_int_handler)
-        reasons = _outside(inventory)
+        reasons = _blocked_addresses(inventory)
         try:
             session.cluster.provision()
             with guarded(reasons, session.note_refusal) if reasons else nullcontext():
@@ -158,8 +162,8 @@ def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[S
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 
-def _outside(inventory: Inventory) -> dict[str, str]:
-    """Return the hosts' addresses that lead off this machine, each with what to do."""
+def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
+    """Map each host address that would be routed off this machine to an error message."""
     if not abilities(inventory).has_namespace:
         return {address: astray(inventory, address) for address in inventory.cluster.written}
     return {
@@ -170,7 +174,7 @@ def _outside(inventory: Inventory) -> dict[str, str]:
 
 
 def _exists(cluster: CoreCluster, inventory: Inventory) -> bool:
-    """Return True if a host runs, or has data on this machine, as after a reboot."""
+    """Return True if any host is running or still has data on disk, such as after a reboot."""
     folder = Path(inventory.cluster_folder(inventory.hosts[0]))
     if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
         folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
@@ -179,7 +183,7 @@ def _exists(cluster: CoreCluster, inventory: Inventory) -> bool:
 
 
 class Clusters:
-    """The clusters of a session. One runs at a time, as two inventories may have one name."""
+    """The clusters in a session. Only one runs at a time, because their names may clash."""
 
     def __init__(self, cluster_class: type[CoreCluster]) -> None:
         self._stack, self._class = ExitStack(), cluster_class
@@ -187,7 +191,7 @@ class Clusters:
         self._session: SessionCluster | BaseException | None = None
 
     def of(self, path: Path | None) -> SessionCluster:
-        """Return the cluster of an inventory. If it cannot be made, each of its tests fails."""
+        """Return the cluster for an inventory. If provisioning fails, all its tests fail."""
         if self._session is None or path != self._path:
             self.close()
             self._path = path

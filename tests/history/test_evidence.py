@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.operation import FAIL, OK, REGISTERS, SETS, UNKNOWN, Operation
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from faultline.history.values import plain
 from faultline.history.verdict import Verdict

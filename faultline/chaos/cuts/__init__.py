@@ -1,1 +1,1 @@
-"""`scripts/cut_sets`: try every way to cut the links between hosts. Runs on the controller."""
+"""`scripts/cut_sets`: test every combination of blocked links. Runs on the controller."""

@@ -1,4 +1,4 @@
-"""The program of `scripts/cut_sets`: it chooses sets of links, and has chaos try each."""
+"""Entry point for `scripts/cut_sets`, which runs a chaos trial for each selected set of links."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from provision.reporting.output import exit_on_broken_pipe
 from provision.reporting.printer import AnyResult, Printer
 from provision.reporting.result import Listener
 
-#: Leases and adoption are short, so that a long cut takes only seconds.
+#: Short lease and adoption timeouts let a partition outlast both within a few seconds.
 TABLES = {"workers": {"per_host": 1, "lease_seconds": 2}, "job": {"adopt_after": 2}}
 
 
@@ -84,7 +84,7 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
 
 
 def _hosts(path: str) -> list[str]:
-    """Return the hosts of --inventory. Raises UsageError where trials are not possible."""
+    """Return the inventory's host names. Raises UsageError if the cluster is unsuitable."""
     inventory = open_inventory(path)
     hosts = [host.name for host in inventory.replicas]
     if (
@@ -97,7 +97,10 @@ def _hosts(path: str) -> list[str]:
 
 
 def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, list[Cuts]]:
-    """Return the choice in words, and the sets. Raises UsageError."""
+    """Return a description of the selection, and the sets of links to test.
+
+    Raises UsageError for an unknown link.
+    """
     if options.links:
         by_name = {f"{a}:{b}": (a, b) for a, b in topology.links(hosts)}
         try:
@@ -111,7 +114,7 @@ def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, li
     if options.classes:
         choice = "one set of each class, up to renaming hosts"
         sets = topology.classes(topology.links(hosts), hosts)
-    random.Random(options.seed).shuffle(sets)  # noqa: S311 - to be repeated
+    random.Random(options.seed).shuffle(sets)  # noqa: S311 - must be reproducible
     if options.only is not None and options.only < len(sets):
         return f"{options.only} of {len(sets)} ({choice})", sets[: options.only]
     return choice, sets

@@ -1,4 +1,4 @@
-"""The coverage of a run over sets of links: as JSON, as lines, and as a page."""
+"""Report the results of `scripts/cut_sets` as JSON, plain text or Markdown."""
 
 from __future__ import annotations
 
@@ -25,9 +25,12 @@ many remained when it started, and how long the partition and the whole trial la
 
 @dataclass
 class Trial:
-    """The trial of a set: splits applied ``before`` the cut, and left ``after`` it began.
+    """The result of blocking one set of links.
 
-    ``is_long``: the cut outlasted lease and adoption. ``replay``: the command that plays it again.
+    - ``before``: the number of splits applied before the partition.
+    - ``after``: the number of splits remaining when the partition started.
+    - ``is_long``: whether the partition outlasted the lease and adoption timeouts.
+    - ``replay``: a command that reproduces the trial.
     """
 
     links: tuple[Cut, ...]
@@ -51,20 +54,20 @@ class Trial:
 
     @property
     def problem(self) -> str:
-        """Say why the trial does not prove that counts are exact; "" if it does."""
+        """The reason why the trial failed or was inconclusive, or "" if it passed."""
         if self.verdict != EXACT or self.in_the_middle:
             return self.reason
         return "no job was in progress when the links were blocked"
 
 
 def words(links: Iterable[Cut]) -> str:
-    """Return the links as `fab partition --links` takes them: h1:h1,h2:h3."""
+    """Format links for `fab partition --links`, such as h1:h1,h2:h3."""
     return ",".join(f"{a}:{b}" for a, b in sorted(links))
 
 
 @dataclass
 class Coverage:
-    """The trials of a run. `chosen_sets` is the number of sets to try, `chosen` describes them."""
+    """The trials run so far, out of ``chosen_sets`` planned. ``chosen`` describes the selection."""
 
     chosen_sets: int
     chosen: str
@@ -77,7 +80,7 @@ class Coverage:
         return [trial for trial in self.trials if trial.problem]
 
     def result(self) -> AnyResult:
-        """It has failed if some set is not exact, and is unknown unless all sets are covered."""
+        """Return the overall result: failed if any count was wrong, unknown if sets are untested."""
         found = self.as_dict()
         if found["not_exact"]:
             return Result(found, failed="At least one set of links produced incorrect counts.")
@@ -111,7 +114,7 @@ class Coverage:
 
 
 def _row(links: int, trials: list[Trial]) -> dict[str, Any]:
-    """Return the figures of trials with so many links; those of MEDIANS are medians."""
+    """Summarize the trials that blocked a given number of links as one table row."""
     return {
         "links": links,
         "run": len(trials),
@@ -124,7 +127,7 @@ def _row(links: int, trials: list[Trial]) -> dict[str, Any]:
 
 
 def progress(coverage: Coverage) -> str:
-    """Return the line of the latest trial, with the minutes left at the pace so far."""
+    """Format a progress line for the latest trial, including the estimated time remaining."""
     done, trial = len(coverage.trials), coverage.trials[-1]
     left = (coverage.chosen_sets - done) * (time.monotonic() - coverage.began) / done
     return (
@@ -134,7 +137,7 @@ def progress(coverage: Coverage) -> str:
 
 
 def summary(coverage: Coverage) -> list[str]:
-    """Return the result, and the commands that repeat the sets that failed."""
+    """Summarize the results, with a command to reproduce each failure."""
     texts = [
         "tested {run} of {sets} sets of links in {seconds:.0f} s: {exact} exact,"
         " {not_exact} not exact, {unknown} unknown",
@@ -151,7 +154,7 @@ def summary(coverage: Coverage) -> list[str]:
 
 
 def page(coverage: Coverage) -> str:
-    """Return the run as a page of Markdown."""
+    """Format the results as a Markdown report."""
     lines = [machine(), f"{coverage.chosen}, seed {coverage.seed}", *summary(coverage)]
     rows = [f"| {' | '.join(map(str, row.values()))} |" for row in coverage.as_dict()["by_links"]]
     title = "# Counts under every combination of blocked links\n"

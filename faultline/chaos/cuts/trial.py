@@ -1,4 +1,4 @@
-"""The trial of a set of links: a scenario that cuts them in the middle of a slow job."""
+"""Test one set of links by blocking them in the middle of a slow job."""
 
 from __future__ import annotations
 
@@ -13,18 +13,22 @@ from faultline.history.verdict import INVALID, VALID
 from provision.reporting.exit_codes import CommandError
 
 TRIES = 3
-#: Seconds of a short cut; and those that a long one goes on after lease and adoption.
+#: How long a short partition lasts, and how long a long one continues after the lease and adoption
+#: timeouts, in seconds.
 SHORT, BEYOND = 1.0, 4.0
 
 
 def tried(runner: Runner, links: Cuts) -> Trial:
-    """Try a set until its cut meets work. The cut is long for one set of each class."""
+    """Test a set of links, retrying if the partition did not happen mid-job.
+
+    One set in each equivalence class gets a long partition.
+    """
     inventory, began = runner.inventory, time.monotonic()
     is_long = links == representative(links, [host.name for host in inventory.hosts])
     seconds, steps = SHORT, [Step(0.0, f"partition --links {words(links)} --for 10m")]
     if is_long:
         expired = max(inventory.workers.lease_seconds, inventory.job.adopt_after) + 1.0
-        # Workers take splits over only when no other is free: from now on they hurry.
+        # Workers only take over splits once the queue is empty, so restore their full speed.
         seconds, steps = expired + BEYOND, [*steps, Step(expired, "restore-worker")]
     for tries in range(1, TRIES + 1):
         trial = Trial(tuple(sorted(links)), tries=tries, is_long=is_long)

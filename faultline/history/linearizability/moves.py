@@ -1,7 +1,8 @@
-"""The states of a register during its history, and the moves between them. Pure.
+"""The states and transitions of the linearizability search.
 
-A step is decided as late as possible: at its end. Lowe, Testing for Linearizability, 2017
-(just-in-time linearization). A move is left out if another allows all that it does.
+Each step is linearized as late as possible, when it ends. This is just-in-time linearization (Lowe,
+Testing for Linearizability, 2017). A move is pruned if another move leaves at least the same
+options open.
 """
 
 from __future__ import annotations
@@ -14,16 +15,20 @@ from collections.abc import Collection, Iterator, Sequence
 from faultline.history.linearizability.running import Event, Running
 from faultline.history.linearizability.steps import Step, by_begin, timed
 
-#: The register's value, or "" if nobody will see it; the running steps that must still happen; and
-#: the running changes that still can. Both sets are bits.
+#: A state consists of the register's value ("" if it is never observed), a bitset of running steps
+#: that must still take effect, and a bitset of running updates that still can.
 State = tuple[str, int, int]
-#: The next state; whether it has used up a step without an answer; and the end of a step that has
-#: become impossible, if any.
+#: A move consists of the next state, whether it consumes an unanswered step, and the end time of
+#: any step that it makes impossible.
 Move = tuple[State, bool, float | None]
 
 
 class Moves:
-    """The rules for an order of all certain steps and any optional ones, from one of the values."""
+    """Generates the legal moves for linearizing a set of steps.
+
+    A linearization starts from one of ``values``. It must include every ``certain`` step and may
+    include any ``optional`` step.
+    """
 
     def __init__(
         self,
@@ -32,8 +37,8 @@ class Moves:
         values: Collection[str],
         deadline: float,
     ) -> None:
-        # For each value: the certain steps that expect it, the begins of the steps that make it,
-        # and the last begin and last end of a step that expects it.
+        # Indexes by value: the certain steps that expect it, the start times of the steps that
+        # write it, and the latest start and end times of the steps that expect it.
         self._needs: dict[str, list[Step]] = defaultdict(list)
         self._offers: dict[str, list[float]] = defaultdict(list)
         self._asked_until: dict[str, float] = {}
@@ -51,14 +56,14 @@ class Moves:
         self._starts = sorted(self._seen_until.keys() & values) or [""]
 
     def starts(self) -> Iterator[Move]:
-        """Yield the first states. A step may need one of them, as nothing else makes its value."""
+        """Yield the initial states, flagging any that would leave a required value unavailable."""
         ends = {value: self._missed(value, ("", 0, 0), -math.inf) for value in self._starts}
         needs = sorted((end, value) for value, end in ends.items() if end is not None)[:2]
         for start in self._starts:
             yield (start, 0, 0), False, next((end for end, value in needs if value != start), None)
 
     def advance(self, place: int, state: State) -> tuple[int, State]:
-        """Pass all events up to the next end that needs a decision."""
+        """Skip ahead to the next end event that requires a decision."""
         value, must, can = state
         events = self.running.events
         while place < len(events):
@@ -67,7 +72,7 @@ class Moves:
             if not event.is_end:
                 if event.step.makes:
                     can |= bit
-                # To read is never worse now than later.
+                # If a read matches the current value, it is always safe to linearize it now.
                 if event.is_certain and (event.step.makes or event.step.expects != value):
                     must |= bit
             elif (must | can) & bit:
@@ -76,9 +81,9 @@ class Moves:
         return place, (value, must, can)
 
     def at(self, place: int, state: State, *, repeats: bool) -> Iterator[Move]:
-        """Yield the moves while a step ends, the likeliest first.
+        """Yield the possible moves at an end event, most promising first.
 
-        With ``repeats`` a step without an answer is not used up.
+        If ``repeats`` is true, an unanswered step may take effect more than once.
         """
         value, must, can = state
         running, event = self.running, self.running.events[place]
@@ -106,16 +111,17 @@ class Moves:
         for step in certain:
             yield Event(step.began, False, step, True)
             yield Event(step.ended, True, step, True)
-        for step in optional:  # it matters only while somebody can see its value
+        for step in optional:  # only relevant while its value can still be observed
             if step.began <= (until := self._last_seen(step.makes)):
                 yield Event(step.began, False, step, False)
                 if (ended := min(step.ended, until)) < math.inf:
                     yield Event(ended, True, step, False)
 
     def _changes(self, state: State, event: Event) -> list[tuple[float, int, Step]]:
-        """Return the changes that are worth trying: the one that ends, and those in demand.
+        """Return the updates worth trying: the one ending now, and any that a running step needs.
 
-        Of steps with one effect it takes the one that ends first, as the others can wait.
+        Among updates with the same effect, choose the one that ends first, because the rest can
+        wait.
         """
         value, must, can = state
         running, ending = self.running, 1 << event.slot
@@ -134,9 +140,10 @@ class Moves:
         return sorted(found, key=lambda one: (one[1] != ending and one[2].makes != wanted, one))
 
     def _hidden(self, can: int, now: float) -> int:
-        """Return the steps that need not happen after a write now, as they fit just before it.
+        """Return the steps that can be linearized just before a write at time ``now``.
 
-        Those are all writes, and the reads of a write's value for which no other step will ask.
+        The write hides their effects. This applies to all running writes, and to reads of their
+        values as long as no later step expects the same value.
         """
         running = self.running
         hidden = running.expecting.get("", 0)
@@ -147,7 +154,7 @@ class Moves:
         return hidden
 
     def _missed(self, value: str, state: State, now: float) -> float | None:
-        """Return the end of a step that needs this value, if nothing can bring it back in time."""
+        """Return the end time of a step that needs ``value`` but can no longer get it, if any."""
         running = self.running
         if not value or value == state[0] or running.making.get(value, 0) & state[2]:
             return None

@@ -1,4 +1,4 @@
-"""Judge one register: find steps that no order explains, and say what is wrong with them."""
+"""Check one register for linearizability, and explain any violation."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from faultline.history.doubts import first_error
+from faultline.history.inconclusive import first_error
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.steps import (
     EMPTY,
@@ -28,17 +28,18 @@ from faultline.history.values import canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from provision.reporting.formats import plural
 
-#: Returns those of some steps that no order explains, or [].
+#: A function that returns a non-linearizable subset of the given steps, or [].
 Checker = Callable[[Sequence[Step]], Sequence[Step]]
-#: So many steps are quick to shrink in any order.
+#: Up to this many steps can be shrunk quickly in any order.
 FEW = 20
 
 
-def judge_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
-    """Return None if the register is valid. Operations that failed help to explain an error.
+def check_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
+    """Check a register. Return None if it is linearizable, or a verdict otherwise.
 
-    ``deadline`` is of `time.monotonic`. An error that was found by then is reported, with a witness
-    that may be larger than necessary.
+    Failed operations are only used to explain violations. ``deadline`` is a `time.monotonic`
+    timestamp. A violation found before the deadline is always reported, although its witness may
+    not be minimal.
     """
     remedy = "increase the time limit"
     try:
@@ -61,7 +62,7 @@ def judge_register(name: str, operations: Sequence[Operation], deadline: float) 
         return Verdict(UNKNOWN, reason)
     if not part:
         return None
-    # A register that was found empty has lost all its changes. The last one tells when.
+    # A register that reads as empty has lost all its updates. Include the last one to show when.
     emptied = max((step.began for step in part if step.expects in EMPTY), default=-math.inf)
     lost = (step for step in certain if step.ended < emptied and step.makes)
     part = [*part, *heapq.nlargest(1, lost, key=by_end)]
@@ -70,7 +71,7 @@ def judge_register(name: str, operations: Sequence[Operation], deadline: float) 
 
 
 def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
-    """Shrink steps that no order explains, until the checker's time is over."""
+    """Shrink a non-linearizable set of steps as far as the deadline allows."""
 
     def fails(kept: Sequence[Step], fewer: Sequence[Step]) -> bool:
         nonlocal part
@@ -79,7 +80,7 @@ def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
         return is_refuted
 
     with suppress(TimeoutError, MemoryError):
-        if len(part) <= FEW:  # reads go first, because a read is shown with its write
+        if len(part) <= FEW:  # drop reads first, because each read is shown with its write
             changes = [step for step in part if step.makes]
             shrink([step for step in part if not step.makes], partial(fails, changes))
         shrink(sorted(part, key=by_begin), partial(fails, []))
@@ -87,7 +88,11 @@ def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
 
 
 def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
-    """Add to each step that saw a value the last write of it before its end, or else the first."""
+    """Add the write that produced each value observed in ``part``.
+
+    This is the last matching write to start before the observing step ended or, failing that, the
+    first matching write.
+    """
     makers: dict[str, list[Step]] = {step.expects: [] for step in part if step.expects}
     for maker in sorted([step for step in steps if step.makes in makers], key=by_begin):
         makers[maker.makes].append(maker)
@@ -101,7 +106,7 @@ def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
 def _invalid(
     name: str, part: Sequence[Step], steps: Sequence[Step], operations: Sequence[Operation]
 ) -> Verdict:
-    """Return the verdict on a part that no order explains. Its writes make it readable."""
+    """Build the verdict for non-linearizable steps, including the related writes for context."""
     shown = sorted(_with_writes(part, steps), key=by_begin)
     witness = [operations[step.operation] for step in shown]
     reason = (
@@ -110,7 +115,7 @@ def _invalid(
     written = {step.makes: step.began for step in reversed(shown)}
     unwritten = [s for s in part if s.expects and written.get(s.expects, math.inf) > s.ended]
     if unwritten:
-        # An empty value needs no write: it is wrong only for its time.
+        # An empty value may be the initial value, so only its timing can be wrong.
         step = min(unwritten, key=lambda step: (step.expects in EMPTY, -step.began))
         cause, source = _cause(step, steps, operations)
         if source or step.expects not in EMPTY:
@@ -122,7 +127,7 @@ def _invalid(
 def _cause(
     step: Step, steps: Sequence[Step], operations: Sequence[Operation]
 ) -> tuple[str, Operation | None]:
-    """Say why a step may have seen a value that nobody had written, and which write is to blame."""
+    """Explain why a step observed an unwritten value, and return the suspected write, if any."""
     for one in operations:
         if one.result == FAIL and one.began <= step.ended and effect(one)[1] == step.expects:
             return f"was only written by a failed {one.kind}", one

@@ -1,4 +1,4 @@
-"""The begins and ends of steps by time, and the steps that run at one place of that list."""
+"""Track which steps are running at each point in a history."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from faultline.history.linearizability.steps import Step, timed
 
 
 class Event(msgspec.Struct, gc=False):
-    """The begin or end of a step. While it runs, the bit ``slot`` stands for it in sets."""
+    """The start or end of a step. ``slot`` is the step's position in bitsets while it runs."""
 
     time: float
     is_end: bool
@@ -23,7 +23,7 @@ class Event(msgspec.Struct, gc=False):
 
 
 class Running:
-    """A cursor in the list of events, with the sets of steps that run there, as bits."""
+    """A cursor over the sorted events that maintains bitsets of the currently running steps."""
 
     def __init__(self, events: Iterable[Event], deadline: float) -> None:
         self._deadline = deadline
@@ -38,9 +38,10 @@ class Running:
             else:
                 event.slot = heapq.heappop(free) if free else len(slots)
                 slots[event.step.operation] = event.slot
-        #: The most steps that run at once.
+        #: The maximum number of concurrent steps.
         self.width = len(free) + len(slots)
-        #: The steps by the value that they expect and then make, and by each of the two alone.
+        #: The running steps, indexed by expected and written value together, and by each
+        #: separately.
         self.effects: dict[str, dict[str, int]] = {}
         self.expecting: dict[str, int] = {}
         self.making: dict[str, int] = {}
@@ -49,7 +50,7 @@ class Running:
         self._place = 0
 
     def seek(self, place: int) -> None:
-        """Move forward or back, to just before this event."""
+        """Move the cursor forward or backward to just before the event at index ``place``."""
         passed = self.events[self._place : place] or self.events[place : self._place][::-1]
         self._place = place
         for event in timed(passed, self._deadline) if len(passed) > 1000 else passed:
@@ -62,7 +63,7 @@ class Running:
                 self.unanswered ^= bit
 
     def steps(self, bits: int) -> Iterator[tuple[float, int, Step]]:
-        """Yield each step of a set, after its end and its bit."""
+        """Yield (end time, bit, step) for each step in a bitset."""
         while bits:
             slot = bits.bit_length() - 1
             bits ^= 1 << slot

@@ -1,8 +1,8 @@
-"""Search for an order that explains the steps of one register, whose values may repeat. Pure.
+"""Search for a linearization of a register whose values may be written more than once.
 
-The problem is NP-complete. To find an order is nearly always quick. To refute all orders of a long
-history is not, but most errors show within a few steps. So whenever a walk is stuck, its last steps
-are tried alone.
+The problem is NP-complete. Finding a valid order is almost always fast, but ruling out every order
+of a long history is not. However, most violations involve only a few steps, so whenever the search
+gets stuck, it checks the most recent steps in isolation.
 """
 
 from __future__ import annotations
@@ -15,24 +15,25 @@ from faultline.history.linearizability.moves import Moves
 from faultline.history.linearizability.steps import EMPTY, Step, by_end, timed
 from faultline.history.linearizability.walk import Walk
 
-#: States without progress after which a walk is stuck for the first time.
+#: The initial number of states that a walk may visit without progress before it counts as stuck.
 PATIENCE = 1000
-#: Walks with these detours take turns, because each is stuck in some histories.
+#: The search alternates between these detour settings, because no single one suits every history.
 DETOURS = 15, 50, 2, None
 
 
 class Search:
-    """The checker of any steps."""
+    """The general linearizability checker, which also handles repeated values."""
 
     def __init__(self, steps: Sequence[Step], deadline: float) -> None:
         self._changes = [step for step in timed(steps, deadline) if step.makes]
         self._deadline, self._most_patience = deadline, math.inf
 
     def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
-        """Return steps of the part that no order explains, whatever the others did; or [].
+        """Return a subset of ``part`` that cannot be linearized regardless of other steps, or [].
 
-        After one conflict, further calls serve to shrink it: they also return [] if they are stuck
-        for longer than that call was. Raises TimeoutError and MemoryError, as `Walk.run` does.
+        Once a conflict has been found, later calls are assumed to be shrinking it. They give up and
+        return [] if they are stuck for longer than that call was. TimeoutError and MemoryError
+        propagate from `Walk.run`.
         """
         if not part:
             return []
@@ -54,7 +55,7 @@ class Search:
         return []
 
     def _refuted_end(self, part: Sequence[Step], patience: int) -> Sequence[Step]:
-        """Return the last steps of the part if they are soon refuted alone, or []."""
+        """Return a suffix of ``part`` that can quickly be proved non-linearizable, or []."""
         size = 8
         while size <= min(patience // 4, 4 * len(part)):
             if Walk(self._moves(part[-size:]), None, self._deadline).run(patience) is False:
@@ -63,7 +64,7 @@ class Search:
         return []
 
     def _moves(self, part: Sequence[Step]) -> Moves:
-        """Return the rules for the time of the part, which begins with any earlier value."""
+        """Build the moves for the period that ``part`` covers, starting from any earlier value."""
         began = min(step.began for step in timed(part, self._deadline))
         certain = {step.operation for step in timed(part, self._deadline)}
         values, optional = set(EMPTY), []

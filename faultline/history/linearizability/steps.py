@@ -1,4 +1,4 @@
-"""The model of a register: each operation is a step that expects a value, makes one, or both."""
+"""The register model, in which each operation is a step that reads a value, writes one, or both."""
 
 from __future__ import annotations
 
@@ -16,18 +16,19 @@ from faultline.history.values import canonical
 
 T = TypeVar("T")
 
-#: A register begins with one of these values. False is 0.
+#: The possible initial values of a register. False is treated as 0.
 EMPTY = tuple(map(canonical, (None, 0, "", [], {})))
 
 by_begin, by_end = attrgetter("began"), attrgetter("ended")
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
-    """The effect of an operation on the register, at one moment between its begin and its end.
+    """An operation's effect on the register, applied at one instant between its start and end.
 
-    It happens only while the register has the value ``expects``, and writes ``makes``. A write
-    expects "", and a read makes "". A step without an end may also never happen. One step precedes
-    another only if it ended before the other began: equal times allow both orders.
+    The step requires the register to hold ``expects``, and sets it to ``makes``. ``expects`` is ""
+    for a write, and ``makes`` is "" for a read. A step with an infinite end time may never take
+    effect. One step precedes another only if it ended strictly before the other started, so equal
+    times allow either order.
     """
 
     began: float
@@ -35,11 +36,11 @@ class Step(msgspec.Struct, frozen=True, gc=False):
     expects: str
     makes: str
     operation: int
-    """Its place in the history."""
+    """The operation's index in the history."""
 
 
 def steps_of(operations: Sequence[Operation], deadline: float) -> Iterator[Step]:
-    """Yield a step for each operation that has an answer, or may have had an effect."""
+    """Yield a step for each operation that succeeded or may have taken effect."""
     for number, one in enumerate(timed(operations, deadline)):
         if one.result == OK or (one.result != FAIL and one.kind != "read"):
             ended = one.ended if one.result == OK else math.inf
@@ -47,7 +48,7 @@ def steps_of(operations: Sequence[Operation], deadline: float) -> Iterator[Step]
 
 
 def effect(operation: Operation) -> tuple[str, str]:
-    """Return the values that an operation expects and makes."""
+    """Return the value that an operation expects and the value that it writes."""
     if operation.kind == "swap":
         return canonical(operation.value[0]), canonical(operation.value[1])
     value = canonical(operation.value)

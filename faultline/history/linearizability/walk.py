@@ -1,7 +1,7 @@
-"""Walk through the orders of a register's steps until one explains them all. Pure.
+"""A depth-first search for a valid ordering of a register's steps.
 
-The walk goes depth first, and enters no state twice: Wing and Gong, Testing and Verifying
-Concurrent Objects, 1993, with Lowe's cache.
+This is the algorithm from Wing and Gong, Testing and Verifying Concurrent Objects, 1993, with
+Lowe's cache to avoid visiting a state twice.
 """
 
 from __future__ import annotations
@@ -13,23 +13,25 @@ from collections.abc import Iterable, Iterator
 
 from faultline.history.linearizability.moves import Move, Moves, State
 
-#: Bytes for the states of one walk.
+#: The memory budget for one walk's states, in bytes.
 MEMORY = 80_000_000
-#: Most states that a new one is compared with.
+#: The maximum number of cached states to compare a new state with.
 COMPARED = 100
 
 
 class Walk:
-    """The search for one order.
+    """A resumable search for a linearization.
 
-    A step without an answer can explain a value at any later time, but only once. So the walk first
-    goes back by ``detour`` events, to do without it. With None, such a step may happen many times:
-    that leaves far fewer states, but only the lack of an order then proves something.
+    An unanswered step can take effect at any later time, but only once. Before consuming such a
+    step, the walk backtracks up to ``detour`` events to look for an order that does not need it.
+
+    If ``detour`` is None, unanswered steps can be reused. This greatly reduces the number of
+    states, but the result is then only conclusive if no order is found.
     """
 
     def __init__(self, moves: Moves, detour: int | None, deadline: float) -> None:
         self._moves, self._detour, self._deadline = moves, detour, deadline
-        #: No step that ended after this time has been in the walk's way.
+        #: The latest end time of any step that has constrained the search.
         self.reached = -math.inf
         self._capacity = MEMORY // (600 + moves.running.width // 2)
         self._todo: list[tuple[int, int, int, State]] = []
@@ -39,10 +41,10 @@ class Walk:
             self._add(0, 0, state)
 
     def run(self, patience: int) -> bool | None:
-        """Return whether there is an order, or None after so many states without progress.
+        """Return whether a valid order exists, or None after ``patience`` states without progress.
 
-        A further call continues. Raises TimeoutError, and MemoryError if it found no order but had
-        to drop states.
+        Call this again to resume the search. Raises TimeoutError at the deadline, or MemoryError if
+        no order was found but some states had to be discarded.
         """
         events, left = self._moves.running.events, patience
         while self._furthest < len(events):
@@ -80,7 +82,7 @@ class Walk:
                 self.reached = max(self.reached, missed)
 
     def _add(self, place: int, cost: int, state: State) -> None:
-        """Queue a state, unless one is known that differs only in having more changes left."""
+        """Queue a state, unless an equivalent state with at least the same updates left is known."""
         value, must, can = state
         known = self._known.get((place, value, must), ())
         for other in known:

@@ -1,12 +1,13 @@
-"""Decide in O(n log n) whether a register is linearizable, if no value is written twice. Pure.
+"""Check linearizability in O(n log n) for registers where no value is written twice.
 
-Each read then names its write. A write, the swaps that continue from its value, and the reads of
-all these values form a chain, which no other step can interrupt. The chain's zone lies between its
-earliest end and its latest begin. An order exists unless a chain contradicts itself, or two chains
-each have a step that precedes a step of the other.
+With unique values, each read identifies the write that it observed. A write, the swaps that follow
+from its value, and the reads of all these values form a chain that no other step can interrupt. The
+chain's zone is the interval between its earliest end and its latest start. A valid order exists
+unless a chain is internally inconsistent, or two chains each contain a step that precedes a step in
+the other.
 
-Gibbons and Korach, Testing Shared Memories, 1997; the word zone is from Golab, Li and Shah,
-Analyzing Consistency Properties for Fun and Profit, 2011.
+The algorithm is from Gibbons and Korach, Testing Shared Memories, 1997. The term "zone" is from
+Golab, Li and Shah, Analyzing Consistency Properties for Fun and Profit, 2011.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from faultline.history.linearizability.steps import EMPTY, Step, by_begin, by_en
 
 
 class _Zone(msgspec.Struct, gc=False):
-    """A chain's step that ends first, and its step that begins last."""
+    """The first step to end and the last step to start in a chain."""
 
     first: Step
     last: Step
@@ -32,34 +33,34 @@ class _Zone(msgspec.Struct, gc=False):
 
 
 class _Conflict(Exception):
-    """No order has all the steps in ``args``."""
+    """Raised when the steps in ``args`` cannot be linearized."""
 
 
 class Zones:
-    """The checker of the values that only one step makes.
+    """A fast checker for values that are written only once.
 
-    If other values are ``repeated`` it may overlook an error, but each that it finds is one.
+    If any values are ``repeated``, it may miss a violation, but it never reports a false positive.
     """
 
     def __init__(self, steps: Sequence[Step], deadline: float) -> None:
         self._deadline = deadline
         times_made = Counter(step.makes for step in timed(steps, deadline) if step.makes)
         self.repeated = {value for value, times in times_made.items() if times > 1}
-        steps = self._apart(steps)
+        steps = self._mask_repeated(steps)
         self._makers = {step.makes: step for step in timed(steps, deadline) if step.makes}
-        #: Swaps that may have replaced the start value. One without an answer matters only if seen.
+        #: Swaps that may have replaced the initial value. Unanswered swaps only count if observed.
         self._openers = [step for step in self._makers.values() if step.expects in EMPTY]
         if self._openers:
             seen = {step.expects for step in timed(steps, deadline)}
             self._openers = [s for s in self._openers if s.ended < math.inf or s.makes in seen]
 
     def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
-        """Return a few steps of the part that no order explains, whatever the others did; or []."""
-        found = {step.operation for step in self._conflict(self._apart(part))}
+        """Return a few steps in ``part`` that conflict regardless of any other steps, or []."""
+        found = {step.operation for step in self._conflict(self._mask_repeated(part))}
         return [step for step in part if step.operation in found] if found else []
 
-    def _apart(self, steps: Sequence[Step]) -> Sequence[Step]:
-        """Replace repeated values: a step expects none, and leaves a value that nobody sees."""
+    def _mask_repeated(self, steps: Sequence[Step]) -> Sequence[Step]:
+        """Mask repeated values, so that steps no longer expect them and write a dummy instead."""
         if not (repeated := self.repeated):
             return steps
         return [
@@ -76,7 +77,7 @@ class Zones:
     def _conflict(self, part: Sequence[Step]) -> Sequence[Step]:
         if not part:
             return []
-        # These two steps limit how long the register can have had its start value.
+        # These two steps limit how long the register could have held its initial value.
         first = min(timed(part, self._deadline), key=by_end)
         others = (s for s in timed(part, self._deadline) if s.makes or s.expects != first.expects)
         other = min(others, key=by_end, default=None)
@@ -94,10 +95,11 @@ class Zones:
     def _starts(
         self, part: Sequence[Step], first: Step, changed: float
     ) -> Iterator[tuple[Iterable[Step], Step | None]]:
-        """Yield each way to start: the steps that remain, and the swap that found the start value.
+        """Yield each possible start as (remaining steps, swap that replaced the initial value).
 
-        A read of the start value comes first and is left out, unless it began after another kind
-        of step had ended. So a later write of the same value is no second write.
+        Reads of the initial value are linearized first and omitted, unless they started after a
+        different kind of step had ended. This way, a later write of the same value does not count
+        as a duplicate.
         """
         early = {s.expects for s in timed(part, self._deadline) if s.began <= first.ended}
         early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
@@ -111,9 +113,10 @@ class Zones:
     def _zones(
         self, part: Iterable[Step], opener: Step | None, proofs: dict[str, Step]
     ) -> Iterator[_Zone]:
-        """Yield the zones of all chains that the part needs. Raises _Conflict.
+        """Yield the zone of each chain that ``part`` depends on.
 
-        ``proofs`` receives, for each value that the register had, a step of the part that shows it.
+        Fills ``proofs`` with a step from ``part`` for each value that the register must have held.
+        Raises _Conflict if a chain is inconsistent.
         """
         reads: dict[str, list[Step]] = defaultdict(list)
         for step in timed(part, self._deadline):
@@ -136,13 +139,16 @@ class Zones:
             if write is opener:
                 zone.first = msgspec.structs.replace(write, ended=-math.inf)
             yield zone
-        if swaps:  # no write leads to these: they form a circle
+        if swaps:  # these swaps are not reachable from any write, so they form a cycle
             raise _Conflict(swaps.popitem()[1])
 
     def _changes(
         self, proofs: dict[str, Step], opener: Step | None
     ) -> tuple[list[Step], dict[str, Step]]:
-        """Return the writes that happened, and the swaps by their old values. Adds to proofs."""
+        """Return the writes that took effect, and the swaps indexed by their expected value.
+
+        Any intermediate values found along the way are added to ``proofs``.
+        """
         writes: list[Step] = []
         swaps: dict[str, Step] = {}
         values = list(proofs)
@@ -165,7 +171,10 @@ class Zones:
     def _chain(
         self, write: Step, swaps: dict[str, Step], reads: dict[str, list[Step]]
     ) -> Iterator[list[Step]]:
-        """Yield in turn the reads of a value, and the swap that replaced it. Removes both."""
+        """Follow a chain, yielding each value's reads and then the swap that replaced the value.
+
+        The yielded steps are removed from ``reads`` and ``swaps``.
+        """
         value = write.makes
         while True:
             if time.monotonic() > self._deadline:
@@ -182,8 +191,8 @@ class Zones:
 def _compare(zones: Iterable[_Zone], deadline: float) -> None:
     """Raise _Conflict if two zones each precede the other.
 
-    A chain that precedes itself holds the register for its whole zone. Any other can happen at one
-    moment of its zone.
+    If one step in a chain ends before another starts, the chain occupies the register for its whole
+    zone. Otherwise, the entire chain can take effect at a single instant within the zone.
     """
     holder = None
     ordered = sorted(zones, key=lambda zone: min(zone.first.ended, zone.last.began))

@@ -1,4 +1,5 @@
-"""`cluster.clients(function)`. process.py runs on the hosts, and the rest on the controller.
+"""Implementation of `cluster.clients()`.
 
-Each client is a process, so even its thread pools and C libraries see only its host's network.
+process.py runs on the hosts, and the other modules run on the controller. Each client is a separate
+process, so even its thread pools and C libraries are confined to its host's network.
 """

@@ -1,4 +1,4 @@
-"""Lead all clients through their stages, and keep their run."""
+"""Coordinate the client processes of a `with` block, and save their history as a run."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from types import CodeType, ModuleType
 import cloudpickle  # type: ignore[import-untyped]
 
 from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.environment import Environment
 from faultline.history.operation import read
 from faultline.history.recording import LOG, History, NoAnswer, clock, wall_clock
-from faultline.history.surroundings import Surroundings
 from faultline.tasks.command import Error
 from faultline.testing.clients.handle import ENDED, POLL_SECONDS, Client
 from faultline.testing.clients.process import AT_LOOP, LEFT_LOOP, ONE_ROUND, Host, Shared
@@ -31,32 +31,35 @@ from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import sentence
 
-#: Least seconds that clients have to come to their loops.
+#: The minimum time that clients are given to reach their loops.
 START_SECONDS = 60.0
-#: Last lines of a program's log that a run keeps.
+#: How many lines from the end of each program's log are saved with a run.
 KEPT_LINES = 10_000
 
 
 class ClientError(Error):
-    """A client has failed; the message has its traceback."""
+    """Raised when a client fails. The message includes the client's traceback."""
 
 
 class Clients(History):
-    """The history of a block's clients. After the block, ``run`` is the folder that keeps it."""
+    """The combined history of all clients.
+
+    After the block exits, ``run`` is the directory where the history, logs and timeline were saved.
+    """
 
     run: Path | None = None
 
     def __init__(self, cluster: CoreCluster, names: Collection[str], no_answer: NoAnswer) -> None:
         super().__init__(no_answer=no_answer)
-        self._surroundings, self._clients = surroundings(cluster), names
+        self._environment, self._clients = cluster_environment(cluster), names
 
     def _end_running(self, client: str) -> None:
         self._journal.end_running(f"{client}:", self.now(), "the client was killed")
 
 
-def surroundings(cluster: CoreCluster) -> Surroundings:
-    """Return surroundings that ask a cluster for its faults."""
-    return Surroundings(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
+def cluster_environment(cluster: CoreCluster) -> Environment:
+    """Return an environment that looks up faults on the given cluster."""
+    return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
 
 
 @contextmanager
@@ -69,7 +72,7 @@ def clients(
     rate: float,
     timeout: float,
 ) -> Iterator[Clients]:
-    """Run clients for the length of the block, and keep their run. ``places``: {client: host}."""
+    """Run clients during a `with` block and save the run. ``places`` maps clients to hosts."""
     __tracebackhide__ = True
     history = Clients(cluster, places, no_answer)
     addresses = {host.name: host.address for host in inventory.hosts}
@@ -108,8 +111,8 @@ def clients(
         finally:
             if not isinstance(sys.exception(), KeyboardInterrupt):
                 history.run = _keep(cluster, inventory, history, _name(function), Path(folder))
-            if history.run and Surroundings.present:
-                Surroundings.present.runs.append(history.run)
+            if history.run and Environment.current:
+                Environment.current.runs.append(history.run)
     recorded = {one.process.partition("/")[0] for one in read(history.lines())}
     if idle := [name for name in places if name not in recorded]:
         raise Error(
@@ -119,7 +122,7 @@ def clients(
 
 
 def _enter(inventory: Inventory, name: str) -> list[str]:
-    """Return the words before a command on a host, as for `fab exec`. Raises Error."""
+    """Return the command prefix for running on a host. Raises Error if it is unavailable."""
     host = inventory.host(name)
     try:
         with connect_from_outside(inventory, host) as connector:
@@ -156,10 +159,10 @@ class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
 
 
 def _begin(running: Sequence[Client], timeout: float) -> None:
-    """Let the clients begin their loops together, and wait for the first round of each."""
+    """Start all clients' loops together, and wait for each to complete one iteration."""
     __tracebackhide__ = True
     seconds = max(timeout, START_SECONDS)
-    for client in _late(running, AT_LOOP, seconds):
+    for client in _wait_for_stage(running, AT_LOOP, seconds):
         client.end_hanging()
         raise ClientError(
             f"Client {client.name} did not start iterating over history.values() within"
@@ -167,16 +170,16 @@ def _begin(running: Sequence[Client], timeout: float) -> None:
         )
     for client in running:
         client.next_stage()
-    _late(running, ONE_ROUND, timeout)
+    _wait_for_stage(running, ONE_ROUND, timeout)
 
 
 def _finish(running: Sequence[Client], timeout: float) -> None:
-    """Have the clients leave their loops, and then do the rest. End those that hang."""
+    """Stop the clients' loops, wait for their final reads, and kill any client that hangs."""
     __tracebackhide__ = True
     for stage in (LEFT_LOOP, ENDED):
         for client in running:
             client.next_stage()
-        for client in _late(running, stage, timeout):
+        for client in _wait_for_stage(running, stage, timeout):
             client.end_hanging()
             LOG.warning(
                 "client %s hung and was killed after %g s:\n%s",
@@ -186,8 +189,11 @@ def _finish(running: Sequence[Client], timeout: float) -> None:
             )
 
 
-def _late(running: Sequence[Client], stage: int, seconds: float) -> list[Client]:
-    """Wait until the clients have reached a stage, and return the others. Raises ClientError."""
+def _wait_for_stage(running: Sequence[Client], stage: int, seconds: float) -> list[Client]:
+    """Wait for the clients to reach a stage, and return any that did not reach it in time.
+
+    Raises ClientError if a client fails.
+    """
     __tracebackhide__ = True
     deadline = clock() + seconds
     while True:
@@ -202,9 +208,9 @@ def _late(running: Sequence[Client], stage: int, seconds: float) -> list[Client]
 def _keep(
     cluster: CoreCluster, inventory: Inventory, history: History, name: str, folder: Path
 ) -> Path | None:
-    """Keep a history as a run, with the folder's logs and the programs', and draw its timeline.
+    """Save a history as a run, along with the client and program logs, and plot its timeline.
 
-    A failure is only logged: it must not throw the test's verdict away.
+    Errors are logged rather than raised, so that they cannot hide the test's verdict.
     """
     if not history.save(file := folder / f"{name}.jsonl").stat().st_size:
         return None
@@ -225,6 +231,6 @@ def _keep(
 
 
 def _name(function: object) -> str:
-    """Return the name of the test that runs, or else that of the function."""
+    """Return the name of the current test, or the function's name outside pytest."""
     test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
     return (test[1] if test else str(getattr(function, "__name__", "clients")).strip("<>"))[:60]

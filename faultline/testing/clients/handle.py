@@ -1,4 +1,4 @@
-"""Start one client's process, follow its stages, and end it."""
+"""Start, monitor and stop a client process."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ START = (
     f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
     " from faultline.testing.clients.process import main; main()"
 )
-#: The stage that a client reaches only by its end.
+#: The final stage, which a client reaches by exiting.
 ENDED = LEFT_LOOP + 1
-#: Seconds between two looks at a client, and most that it has to write its stack.
+#: The polling interval, and how long to wait for a hung client's stack trace.
 POLL_SECONDS, STACK_SECONDS = 0.01, 5.0
-#: Last lines of a client's output that an error shows.
+#: How many lines from the end of a client's output to include in an error.
 SHOWN_LINES = 40
 
 
 class Client:
-    """One client's process, and the stage that it has reached. ``on_kill`` gets its name."""
+    """A handle to a client process. If it is killed, ``on_kill`` is called with its name."""
 
     def __init__(self, name: str, logs: Path, on_kill: Callable[[str], None]) -> None:
         self.name, self._on_kill, self._log = name, on_kill, logs / f"client-{name}.log"
@@ -45,7 +45,7 @@ class Client:
         with self._theirs, unnamed_file(request) as source, self._log.open("ab") as log:
             self._process = subprocess.Popen(
                 [*enter, sys.executable, "-Puc", START],
-                # No proxy is in a host's network, and none leads there.
+                # Proxies cannot be reached from a host's network, and cannot reach the hosts.
                 env={k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")},
                 stdin=source,
                 stdout=log,
@@ -55,7 +55,7 @@ class Client:
             )
 
     def next_stage(self) -> None:
-        with suppress(OSError):  # it has ended
+        with suppress(OSError):  # the client has already exited
             self._control.send(b".", socket.MSG_NOSIGNAL)
 
     def stage(self) -> int:
@@ -64,14 +64,17 @@ class Client:
         return ENDED if self._code() is not None else self._stage
 
     def _code(self) -> int | None:
-        """Return the exit code, but leave the process a zombie, whose group nobody else can get."""
+        """Return the exit code without reaping the process, so its group ID cannot be reused."""
         if self._process is None or self._process.returncode is not None:
             return self._process.returncode if self._process else 0
         end = os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         return end and (end.si_status if end.si_code == os.CLD_EXITED else -end.si_status)
 
     def failure(self) -> str:
-        """Return why the client has failed by itself, with its last output; "" if it has not."""
+        """Describe the client's failure, including its recent output.
+
+        Return "" if the client has not failed or was killed deliberately.
+        """
         if self._was_ended or not (code := self._code()):
             return ""
         how = f"was killed by {signal.Signals(-code).name}" if code < 0 else "failed"
@@ -84,7 +87,7 @@ class Client:
         return "\n".join(lines[-SHOWN_LINES:])
 
     def end_hanging(self) -> None:
-        """End the client, after it has written where it hangs into its log."""
+        """Make a hung client write a stack trace to its log, then kill it."""
         deadline = clock() + STACK_SECONDS
         self._signal(signal.SIGURG)
         while clock() < deadline and not self.output().endswith("in <module>"):
@@ -92,7 +95,7 @@ class Client:
         self.end()
 
     def end(self) -> None:
-        """End the client and its children."""
+        """Kill the client and its children."""
         if self._process and self._process.returncode is None:
             self._was_ended = self._code() is None
             self._signal(signal.SIGKILL)

@@ -1,7 +1,7 @@
-"""The process of one client of `cluster.clients`, inside its host; handle.py starts it.
+"""The client process that handle.py starts on a host for `cluster.clients()`.
 
-Each byte on the socket between them stands for the next stage. The client sends AT_LOOP,
-ONE_ROUND and LEFT_LOOP; the block sends GO, STOP and ALL_LEFT.
+The client and the controller synchronize over a socket, where each byte advances one stage. The
+client sends AT_LOOP, ONE_ROUND and LEFT_LOOP. The controller sends GO, STOP and ALL_LEFT.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ GO, STOP, ALL_LEFT = 1, 2, 3
 
 @dataclass(frozen=True)
 class Host:
-    """The host on which a client runs. ``addresses`` has those of all hosts, by name."""
+    """The host that a client runs on. ``addresses`` maps every host's name to its address."""
 
     name: str
     address: str
@@ -43,9 +43,10 @@ class Host:
 
 @dataclass(frozen=True)
 class Shared:
-    """The settings of all clients of a block. ``work`` pickles their function and `no_answer`.
+    """Settings shared by all clients in a block.
 
-    ``path`` and ``modules`` are the block's `sys.path`, and the file of each of its modules.
+    ``work`` contains the pickled client function and `no_answer` types. ``path`` is the
+    controller's `sys.path`, and ``modules`` maps its imported modules to their files.
     """
 
     work: bytes
@@ -58,7 +59,7 @@ class Shared:
 
 
 class ClientHistory(History):
-    """The history as one client has it."""
+    """The history object that is passed to a client function."""
 
     def __init__(self, name: str, control: int, shared: Shared, no_answer: NoAnswer) -> None:
         super().__init__(no_answer=no_answer)
@@ -72,16 +73,17 @@ class ClientHistory(History):
         threading.Thread(target=self._listen, name="faultline", daemon=True).start()
 
     def values(self) -> Iterator[str]:
-        """Yield values that no other client has, "h1-0", "h1-1", ..., until the block ends.
+        """Yield unique values ("h1-0", "h1-1", ...) until the `clients()` block exits.
 
-        The loop begins when all clients have come to it, and ends when all have left it.
+        Iteration starts once every client has reached its loop. At the end, it waits until every
+        client has left its loop, so the code that follows can safely perform final reads.
         """
         self._reached(AT_LOOP)
         self._stages[GO].wait()
         try:
             due = 0.0
             while not self._stages[STOP].wait(due - time.monotonic()):
-                due = time.monotonic() + self._pause  # after a stall, no burst catches up
+                due = time.monotonic() + self._pause  # do not try to catch up after a stall
                 yield f"{self._name}-{next(self._values)}"
                 self._reached(ONE_ROUND)
         finally:
@@ -94,7 +96,7 @@ class ClientHistory(History):
             self._control.sendall(b"." * more)
 
     def _listen(self) -> None:
-        """Follow the block's stages. End this process and its children when the block has ended."""
+        """Receive stage changes, and kill this process group when the controller disconnects."""
         try:
             for stage in self._stages.values():
                 if self._control.recv(1):
@@ -104,8 +106,8 @@ class ClientHistory(History):
             os.killpg(0, signal.SIGKILL)
 
 
-class _BlocksModules:
-    """Finds modules that no path leads to, such as tests with `pytest --import-mode=importlib`."""
+class _ControllerModuleFinder:
+    """Finds modules outside `sys.path`, such as tests loaded with `--import-mode=importlib`."""
 
     def __init__(self, files: Mapping[str, str | None]) -> None:
         self._files = files
@@ -119,17 +121,17 @@ class _BlocksModules:
 
 
 def main() -> None:
-    """Run the client that standard input describes. Exit with 1 after its traceback."""
+    """Run the client described on stdin. If it fails, print the traceback and exit with code 1."""
     faulthandler.enable()
     # The whole process group gets this signal, which does nothing by default.
     faulthandler.register(signal.SIGURG, all_threads=False)
     os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGURG))
-    name, host, control, shared = pickle.load(sys.stdin.buffer)  # noqa: S301 - our own
+    name, host, control, shared = pickle.load(sys.stdin.buffer)  # noqa: S301 - trusted input
     code = 1
     try:
         os.chdir(shared.folder)
         sys.path[:] = shared.path
-        sys.meta_path.append(_BlocksModules(shared.modules))
+        sys.meta_path.append(_ControllerModuleFinder(shared.modules))
         function, no_answer = pickle.loads(shared.work)  # noqa: S301
         result = function(ClientHistory(name, control, shared, no_answer), host)
         if inspect.iscoroutine(result):
@@ -140,4 +142,4 @@ def main() -> None:
     except BaseException as error:
         traceback.print_exception(error.with_traceback(error.__traceback__.tb_next))  # type: ignore[union-attr]
     finally:
-        os._exit(code)  # whatever threads its libraries have left
+        os._exit(code)  # do not wait for threads that libraries left running

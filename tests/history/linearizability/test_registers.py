@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from bench.suite import simulated
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.linearizability import walk
 from faultline.history.linearizability.registers import judge_register
 from faultline.history.linearizability.search import Search

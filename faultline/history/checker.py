@@ -1,4 +1,4 @@
-"""Judge the registers and sets of a history."""
+"""Check the registers and sets in a history."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from faultline.history import doubts
+from faultline.history import inconclusive
 from faultline.history.evidence import Circumstances, Evidence, Fault, gather
-from faultline.history.linearizability.registers import judge_register
+from faultline.history.linearizability.registers import check_register
 from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, Operation
-from faultline.history.sets import judge_set
+from faultline.history.sets import check_set
 from faultline.history.values import address_in, canonical
 from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from provision.reporting.formats import format_list, plural
@@ -19,7 +19,7 @@ from provision.reporting.formats import format_list, plural
 __all__ = ["REGISTERS", "SETS", "Verdict", "judge"]
 
 NOTHING = "there was nothing to compare"
-#: True for a set, and the name.
+#: Identifies a register or set, as (is_set, name).
 Key = tuple[bool, str]
 Keys = dict[Key, list[Operation]]
 
@@ -32,32 +32,39 @@ def judge(
     clients: Sequence[str] = (),
     gaps: Sequence[str] = (),
 ) -> Verdict:
-    """Judge each register and each set, and return the worst verdict with its evidence.
+    """Check every register and set, and return the worst verdict along with its evidence.
 
-    A register is linearizable: each operation takes effect at one moment between its begin and its
-    end. One whose result is unknown may do so at any later time, or never. What needs more time
-    than ``seconds`` is unknown. A set keeps its elements (sets.py).
+    Registers must be linearizable, meaning that each operation appears to take effect at one
+    instant between its start and end. An operation with an unknown result may take effect at any
+    later time, or never. Sets must not lose elements (see sets.py).
 
-    Without a wrong answer the verdict is still unknown if the history proves too little
-    (doubts.py), or if operations outside ``kinds`` are not valid. ``faults`` are those of
-    `fab faults`, by the history's clock. ``clients`` must each have had an answer. Each of ``gaps``
-    says what the recorder could not see.
+    - ``seconds``: the time limit. If it is exceeded, the verdict is unknown.
+    - ``kinds``: the kinds of operation to check. Problems with other kinds make the verdict
+      unknown.
+    - ``faults``: the faults from `fab faults`, converted to the history's clock.
+    - ``clients``: the clients that must each have received a response.
+    - ``gaps``: descriptions of anything that could not be recorded.
+
+    The verdict is also unknown if the history contains too little evidence (see inconclusive.py).
     """
     deadline = time.monotonic() + seconds
     given = Circumstances(tuple(faults), tuple(clients), tuple(gaps))
     evidence = gather(history, given)
-    doubt, note = doubts.last_fault(history, evidence)
+    unknown_reason, note = inconclusive.last_fault(history, evidence)
     keys, left_out = _keys(history)
     unknown = [*gaps, *left_out]
-    found, unclear = _judge_keys(keys, kinds, deadline)
+    found, unclear = _check_keys(keys, kinds, deadline)
     if found is None:
-        if unclear and time.monotonic() > deadline:  # further doubts would change nothing
-            unknown += filter(None, [doubt, *unclear.values()])
+        if unclear and time.monotonic() > deadline:  # the verdict is unknown anyway
+            unknown += filter(None, [unknown_reason, *unclear.values()])
         elif evidence.total.answered:
-            unknown += filter(None, [doubt, *_thin(history, evidence, clients), *unclear.values()])
+            unknown += filter(
+                None,
+                [unknown_reason, *_weak_evidence(history, evidence, clients), *unclear.values()],
+            )
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
-            error = doubts.first_error(history)
+            error = inconclusive.first_error(history)
             unknown.append(f"no operation got a response ({len(history):,} attempted){error}")
         if not unknown and not any(one.kind in kinds for one in history):
             missing = f"the history contains no {format_list(kinds, 'or')} operations"
@@ -70,13 +77,13 @@ def judge(
 
 
 def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
-    """Return the keys that can be judged, and a sentence for each kind that no judge knows."""
+    """Group the checkable operations by key, and return a message for each unsupported kind."""
     keys: Keys = defaultdict(list)
     others: list[Operation] = []
     for one in history:
         is_set = one.kind in SETS
         (keys[is_set, one.of] if is_set or one.kind in REGISTERS else others).append(one)
-    for one in others:  # it may have changed its key, and so explain any answer
+    for one in others:  # an unsupported operation could have changed its key in any way
         keys.pop((False, one.of), None)
         keys.pop((True, one.of), None)
     return keys, [
@@ -86,14 +93,17 @@ def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
     ]
 
 
-def _judge_keys(
+def _check_keys(
     keys: Keys, kinds: Sequence[str], deadline: float
 ) -> tuple[Verdict | None, dict[Key, str]]:
-    """Return the first invalid verdict on a key of ``kinds``, or the doubts about all keys."""
+    """Check each key, and return (first invalid verdict, reasons for inconclusive keys).
+
+    Only keys with operations in ``kinds`` can produce an invalid verdict.
+    """
     asked = {kind in SETS for kind in kinds}
     unknown = {}
     for is_set, name in sorted(keys, key=lambda key: (key[0] not in asked, len(keys[key]))):
-        error = _judge_key(name, keys[is_set, name], is_set, deadline)
+        error = _check_key(name, keys[is_set, name], is_set, deadline)
         if error is None:
             continue
         if is_set not in asked:
@@ -105,21 +115,21 @@ def _judge_keys(
     return None, unknown
 
 
-def _judge_key(
+def _check_key(
     name: str, operations: Sequence[Operation], is_set: bool, deadline: float
 ) -> Verdict | None:
-    """Return None if a register or set is valid."""
+    """Check one register or set. Return None if it is valid, or a verdict otherwise."""
     if not any(one.result == OK for one in operations):
-        if any(map(doubts.is_heard, operations)):
+        if any(map(inconclusive.got_response, operations)):
             return None
         return Verdict(
-            UNKNOWN, f"no operation on {name} got a response{doubts.first_error(operations)}"
+            UNKNOWN, f"no operation on {name} got a response{inconclusive.first_error(operations)}"
         )
     values = (one.value for one in operations if type(one.value) is not int)
     if address := next(filter(None, map(address_in, values)), ""):
         reason = f"{name} contains {address}, which cannot be compared (record its data instead)"
         return Verdict(UNKNOWN, reason)
-    error = judge_set(name, operations) if is_set else judge_register(name, operations, deadline)
+    error = check_set(name, operations) if is_set else check_register(name, operations, deadline)
     if error is not None and error.verdict == INVALID and (text := _number_as_text(operations)):
         reason = (
             f"the number {text} was written to {name} but read back as a string"
@@ -130,7 +140,10 @@ def _judge_key(
 
 
 def _number_as_text(operations: Sequence[Operation]) -> str:
-    """Return a number that was written, and read as text, or "". Redis answers so, and is right."""
+    """Find a number that was read back as a string, or return "" if there is none.
+
+    This is normal for systems such as Redis, so it must not be reported as a violation.
+    """
     written = [one.value for one in operations if one.kind in ("write", "add")]
     written += (one.value[1] for one in operations if one.kind == "swap")
     if any(isinstance(value, str) for value in written):
@@ -146,27 +159,29 @@ def _number_as_text(operations: Sequence[Operation]) -> str:
     return min({*map(canonical, numbers), *map(str, numbers)}.intersection(texts), default="")
 
 
-def _thin(
+def _weak_evidence(
     history: Sequence[Operation], evidence: Evidence, clients: Sequence[str]
 ) -> Iterator[str]:
-    """Yield the reasons why the answers of a history prove too little."""
-    yield from doubts.silent_clients(history, evidence, clients)
+    """Yield the reasons, if any, why a history contains too little evidence."""
+    yield from inconclusive.silent_clients(history, evidence, clients)
     if evidence.total.answered < len(history):
         reads = [one for one in history if one.kind in READS]
-        yield doubts.last_outage(history, "operations") or doubts.last_outage(reads, "reads")
+        yield inconclusive.last_outage(history, "operations") or inconclusive.last_outage(
+            reads, "reads"
+        )
     if len(history) > 1 and all(one.began == one.ended == history[0].began for one in history):
         yield "all operations have the same timestamp, so any order is possible"
 
 
 def _unseen_changes(keys: Keys) -> Iterator[str]:
-    """Yield a sentence for each key of which no change was seen.
+    """Yield a message for each key whose updates were never observed.
 
-    A few changes may go unseen by chance, if changes of another register or set were seen.
+    A few unobserved updates are tolerated if updates to another key of the same type were observed.
     """
-    unseen = {key: found for key, found in keys.items() if not doubts.is_change_seen(found)}
+    unseen = {key: found for key, found in keys.items() if not inconclusive.is_change_seen(found)}
     with_seen = {is_set for is_set, _ in keys.keys() - unseen}
     for (is_set, name), operations in unseen.items():
         changes = [one for one in operations if one.kind not in READS]
-        if len(changes) > (doubts.UNSEEN_CHANGES if is_set in with_seen else 0):
-            error = doubts.first_error(changes)
+        if len(changes) > (inconclusive.UNSEEN_CHANGES if is_set in with_seen else 0):
+            error = inconclusive.first_error(changes)
             yield f"no read observed an update to {name} ({len(changes):,} attempted){error}"

@@ -1,6 +1,7 @@
-"""Find the reasons why a history without a wrong answer still proves nothing. Pure.
+"""Detect histories that contain no violation but have too little evidence to be called valid.
 
-No rule uses the share of answers: refusals are fast, and outnumber answers in sound runs too.
+None of these rules uses the success rate. Rejected requests return quickly, so they can outnumber
+successful ones even in a healthy run.
 """
 
 from __future__ import annotations
@@ -13,33 +14,34 @@ from faultline.history.evidence import Evidence
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
 from faultline.history.values import canonical
 
-#: By chance a client's last operations may have no answer, and a key's changes may all be unseen.
+#: How many trailing failures per client, and unobserved updates per key, can be put down to chance.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10
-#: Most operations of a name that may stand for a part of a client's life.
+#: A client with at most this many operations may just be another client under a new name.
 RENAMED_TRIES = 5
-#: A shorter time without answers, in seconds, is no outage.
+#: The shortest period without responses that counts as an outage.
 OUTAGE_SECONDS = 0.2
-#: A fault that began more seconds before the last operation is never excused.
+#: If the clients ran for longer than this after the last fault, an operation must have succeeded.
 LATE_SECONDS = 5.0
 
 
-def is_heard(operation: Operation) -> bool:
-    """Return True if the system answered. To refuse a swap is an answer: the value differed."""
+def got_response(operation: Operation) -> bool:
+    """Return True if the system responded. A rejected swap counts as a response."""
     return operation.result == OK or (operation.result, operation.kind) == (FAIL, "swap")
 
 
 def first_error(operations: Sequence[Operation]) -> str:
-    """Return the first error as the end of a sentence, or ""."""
+    """Return the first error as a suffix for a message, or "" if there is none."""
     return next((f": {one.error}" for one in operations if one.error), "")
 
 
 def silent_clients(
     history: Sequence[Operation], evidence: Evidence, expected: Sequence[str]
 ) -> Iterator[str]:
-    """Yield a sentence for each client that never had an answer.
+    """Yield a message for each client that never got a response.
 
-    A name that is not ``expected`` may be less than a client. Some tests start a thread for each
-    operation. Jepsen renames a client after each timeout, so a name may live within one fault.
+    Names that are not in ``expected`` are treated leniently, because they may be short-lived. Some
+    tests start a thread per operation, and Jepsen renames a client after every timeout, so a name
+    may only ever appear during a single fault.
     """
     tried: dict[str, list[Operation]] = {
         name: []
@@ -57,12 +59,12 @@ def silent_clients(
         is_renamed = is_renamed and all(one.began >= first_timeout for one in operations)
         if not operations:
             yield f"client {name} recorded no operations"
-        elif not is_renamed and not any(map(is_heard, operations)):
+        elif not is_renamed and not any(map(got_response, operations)):
             yield f"client {name} never got a response{first_error(operations)}"
 
 
 def is_change_seen(operations: Sequence[Operation]) -> bool:
-    """Return True if a swap succeeded on a key, or a read showed what was written or added."""
+    """Return True if a swap succeeded, or if a read returned a value that was written or added."""
     made: dict[str, float] = {}
     for one in operations:
         if one.kind == "swap" and one.result == OK:
@@ -78,25 +80,26 @@ def is_change_seen(operations: Sequence[Operation]) -> bool:
 
 
 def last_outage(operations: Sequence[Operation], unit: str) -> str:
-    """Return a sentence if the operations end in an outage, or "". ``unit`` is their name.
+    """Describe the outage at the end of a history, or return "" if there is none.
 
-    Faults may go on until the clients end. So an outage is excused if it is at most three times as
-    long as one from which the system came back.
+    ``unit`` is the word to use for the operations. Faults may still be active when the clients
+    stop, so an outage is tolerated if it is at most three times as long as an earlier outage that
+    the system recovered from.
     """
     last = max((one.ended for one in operations if one.result == OK), default=math.inf)
-    vain = [one for one in operations if one.began > last and not is_heard(one)]
-    clients = {one.process for one in vain}
-    if len(vain) <= min(LAST_TRIES * len(clients), len(operations) - len(vain)):
+    unanswered = [one for one in operations if one.began > last and not got_response(one)]
+    clients = {one.process for one in unanswered}
+    if len(unanswered) <= min(LAST_TRIES * len(clients), len(operations) - len(unanswered)):
         return ""
-    seconds = max(one.began for one in vain) - min(one.began for one in vain)
+    seconds = max(one.began for one in unanswered) - min(one.began for one in unanswered)
     earlier = _longest_outage([one for one in operations if one.ended <= last])
     if earlier >= OUTAGE_SECONDS and seconds <= 3 * earlier:
         return ""
-    return f"the last {len(vain):,} {unit} got no response{first_error(vain)}"
+    return f"the last {len(unanswered):,} {unit} got no response{first_error(unanswered)}"
 
 
 def _longest_outage(operations: Sequence[Operation]) -> float:
-    """Return the most seconds from the begin of an operation to the next answer at its end."""
+    """Return the longest time, in seconds, from an operation's start to the next success."""
     longest, since = 0.0, math.inf
     for one in sorted(operations, key=attrgetter("ended")):
         since = min(since, one.began)
@@ -106,10 +109,13 @@ def _longest_outage(operations: Sequence[Operation]) -> float:
 
 
 def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, str]:
-    """Return (doubt, note) if nothing was answered after the last fault began. One of them is "".
+    """Check that some operation succeeded after the last fault started.
 
-    Faults may go on until the clients end. So it is only a note if earlier faults have answers
-    after them, and the clients ended within twice the time that an earlier operation has taken.
+    Return (reason, note), at most one of which is set. A reason makes the verdict unknown.
+
+    Faults may continue until the clients stop, so a very late fault only produces a note. This
+    applies if an operation succeeded after an earlier fault, and the clients stopped within twice
+    the duration of the slowest earlier operation.
     """
     if not evidence.faults:
         return "", ""

@@ -1,4 +1,4 @@
-"""The surroundings of a history: the faults of a cluster, and mistakes of the test."""
+"""The environment in which a history was recorded, including faults and blocked connections."""
 
 from __future__ import annotations
 
@@ -12,15 +12,19 @@ from provision.reporting.exit_codes import CommandError
 
 
 @dataclass
-class Surroundings:
-    """``ask`` returns the answer of `fab faults` from a moment on, or earlier; or raises.
+class Environment:
+    """Information about the cluster and the test that is needed to check a history.
 
-    ``refused`` has the time and reason of each connection that a test tried from outside the hosts,
-    ``runs`` the folders in which its clients are kept. Times are seconds since the epoch.
+    - ``ask``: returns the result of `fab faults`, going back at least to the given time. It may
+      raise CommandError.
+    - ``refused``: the time and error message of each connection attempt from outside the cluster.
+    - ``runs``: the directories in which the test's client runs were saved.
+
+    All times are Unix timestamps.
     """
 
-    #: Those of the test that runs now, which the fixture sets: a History names no cluster.
-    present: ClassVar[Surroundings | None] = None
+    #: The current test's environment. The fixture sets it, because a History has no cluster.
+    current: ClassVar[Environment | None] = None
 
     ask: Callable[[float], Mapping[str, Any]] = lambda _: {"faults": []}
     refused: list[tuple[float, str]] = field(default_factory=list)
@@ -29,9 +33,9 @@ class Surroundings:
     def of(
         self, operations: Sequence[Operation], epoch: float
     ) -> tuple[list[dict[str, Any]], list[str]]:
-        """Return the faults since the first operation, and sentences on what nobody could see.
+        """Return the faults since the first operation, and messages about gaps in the recording.
 
-        The operations' times, and those of the result, are seconds since ``epoch``.
+        Both the operations and the returned faults use times in seconds since ``epoch``.
         """
         if not operations:
             return [], []
