@@ -76,7 +76,7 @@ class Program(main.Fab):  # type: ignore[misc]
                 self.collection.add_task(own)
 
     def _parse_commands(self) -> None:
-        """Parse faultline commands. The only Fabric options allowed after them are --help and -H."""
+        """Parse faultline commands. Of Fabric's options, only --help and -H may follow them."""
         help = next(argument for argument in self.core_args() if argument.name == "help")
         fabrics = ParserContext(args=[help, Argument("H")])
         self.parser = Parser(self.collection.to_contexts(), fabrics)

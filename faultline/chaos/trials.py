@@ -79,7 +79,7 @@ class Runner:
     def _smallest(self, failing: Scenario, show: Show) -> Scenario:
         """Return the smallest part of a scenario that still fails.
 
-        If it fails only sometimes, the result may be larger than necessary.
+        If the failure is intermittent, the result may not be minimal.
         """
 
         def part(steps: Sequence[Step]) -> Scenario:

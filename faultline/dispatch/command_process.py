@@ -106,7 +106,7 @@ class _Server:
             return self._control
 
     def connect(self) -> socket.socket:
-        """Return a connection to a new child of the server. Raises CommandError."""
+        """Connect to a newly forked child of the server. Raises CommandError on failure."""
         for _ in range(2):  # the server may have been killed
             control = self.start()
             ours, theirs = socket.socketpair()

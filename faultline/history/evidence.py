@@ -76,7 +76,7 @@ class Evidence:
         return _sum(self.clients.values())
 
     def lines(self, zero: float) -> list[str]:
-        """Return a table and the notes, with times in seconds since ``zero``."""
+        """Format the evidence as a table with notes, with times in seconds since ``zero``."""
         faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
         rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
         cells: list[tuple[Sequence[str], str]] = [(Tally._fields, "")] if rows else []

@@ -66,7 +66,7 @@ class Journal:
                 match record.decode(errors="replace").split("\t"):
                     case [identifier, state, line, ""] if state == BEGUN:
                         running[identifier] = line
-                    case [identifier, _, line, ""] if running.pop(identifier, None):  # only once
+                    case [identifier, _, line, ""] if running.pop(identifier, None):  # no repeats
                         ended.append(line)
         return ended, running
 

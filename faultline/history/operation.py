@@ -15,8 +15,8 @@ from faultline.history.values import plain
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import plural, sentence
 
-#: Values of ``result``. A failed operation had no effect; an unknown one may have one at any later
-#: time.
+#: Values of ``result``. A failed operation had no effect. An unknown operation may take effect at
+#: any later time.
 OK, FAIL, UNKNOWN = "ok", "fail", "unknown"
 #: The values of ``kind`` that the consistency checkers support. Chaos runs use additional kinds.
 REGISTERS, SETS = ("write", "read", "swap"), ("add", "read_all")

@@ -144,7 +144,7 @@ class Command:
 
 
 def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concatenate[Any, P], A]:
-    """Declare a method as a command. Python callers get the result's data, or an Error is raised."""
+    """Declare a command. When called from Python, it returns its data or raises Error."""
     declared = Command(body, body.__name__.replace("_", "-"), body.__doc__ or "")
 
     @wraps(body)

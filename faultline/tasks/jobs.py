@@ -221,7 +221,7 @@ class JobCommands(Commands):
         Latency is measured from the time each file was scheduled to be sent, so it includes every
         delay. Press Ctrl-C to stop the stream.
 
-        Example: fab stream --input '/data/books/**/*.txt' --rate 50 --loop --duration 60
+        Example: fab stream --input '/data/*.txt' --rate 50 --loop --duration 60
         """
         from faultline.jobs import run_stream
         from faultline.jobs.planning import input_patterns
@@ -287,7 +287,7 @@ class JobCommands(Commands):
     ) -> "Result[Output]":
         """Run your own map and reduce functions over files.
 
-        Example: fab map-reduce --app grep --arg pattern=whale --input '/data/*' --output found
+        Example: fab map-reduce --app grep --arg pattern=sea --input 'in/*' --output out
         """
         from faultline.jobs import run_map_reduce
 

@@ -80,7 +80,7 @@ class Coverage:
         return [trial for trial in self.trials if trial.problem]
 
     def result(self) -> AnyResult:
-        """Return the overall result: failed if any count was wrong, unknown if sets are untested."""
+        """Return the result: failed if any count was wrong, unknown if sets remain untested."""
         found = self.as_dict()
         if found["not_exact"]:
             return Result(found, failed="At least one set of links produced incorrect counts.")

@@ -82,7 +82,7 @@ class Walk:
                 self.reached = max(self.reached, missed)
 
     def _add(self, place: int, cost: int, state: State) -> None:
-        """Queue a state, unless an equivalent state with at least the same updates left is known."""
+        """Queue a state, unless a known state already allows all the same moves."""
         value, must, can = state
         known = self._known.get((place, value, must), ())
         for other in known:

@@ -16,7 +16,7 @@ import pytest
 from bench.suite import simulated
 from faultline.history.checker import judge
 from faultline.history.linearizability import walk
-from faultline.history.linearizability.registers import judge_register
+from faultline.history.linearizability.registers import check_register
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.steps import steps_of
 from faultline.history.linearizability.zones import Zones
@@ -71,7 +71,7 @@ def test_registers_are_judged_as_by_trying_every_order(is_unique: bool) -> None:
     verdicts: Counter[bool] = Counter()
     for seed in range(3000):
         operations = drawn(random.Random(seed), is_unique)
-        verdict = judge_register("x", operations, math.inf)
+        verdict = check_register("x", operations, math.inf)
         is_valid = is_explained(operations, operations)
         verdicts[is_valid] += 1
         assert is_valid == (verdict is None or verdict.verdict != "invalid"), seed
@@ -103,11 +103,11 @@ def test_zones_and_search_agree() -> None:
 def test_many_clients(clients: int, unanswered: int, values: int) -> None:
     """Expect valid; and a small witness of a late stale read, also if its value is repeated."""
     operations = simulated.history(3000, clients, unanswered, values)
-    assert judge_register("x", operations, math.inf) is None
+    assert check_register("x", operations, math.inf) is None
     early = in_turn(*[("write", "old")] * (2 if values else 1), ("write", None))
     late = simulated.make_stale(operations)
     late.value = "old"
-    verdict = judge_register("x", early + operations, math.inf)
+    verdict = check_register("x", early + operations, math.inf)
     assert verdict is not None
     assert verdict.verdict == "invalid"
     assert (verdict.witness[0], verdict.witness[-1]) == (early[-2], late)
@@ -175,7 +175,7 @@ def test_an_error_is_explained(
     calls: list[tuple[Any, ...]], reason: str, witness: list[int]
 ) -> None:
     operations = in_turn(*calls)
-    verdict = judge_register("x", operations, math.inf)
+    verdict = check_register("x", operations, math.inf)
     assert verdict is not None
     assert repr(verdict).startswith(f"invalid: {reason}")
     assert verdict.witness == tuple(operations[number] for number in witness)
@@ -191,7 +191,7 @@ def test_the_time_ends_at_any_point(writes: int, monkeypatch: pytest.MonkeyPatch
         clock: Callable[[], int] = count(1).__next__
         with monkeypatch.context() as patch:
             patch.setattr(time, "monotonic", clock)
-            verdict = judge_register("x", operations, deadline)
+            verdict = check_register("x", operations, deadline)
         assert verdict is not None
         found.append((verdict.verdict, len(verdict.witness)))
         if verdict.verdict == "unknown":
@@ -209,5 +209,5 @@ def test_the_time_ends_at_any_point(writes: int, monkeypatch: pytest.MonkeyPatch
 
 def test_a_search_without_memory_accuses_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(walk, "MEMORY", 2000)
-    verdict = judge_register("x", simulated.history(1000, 10, 0, 20), math.inf)
+    verdict = check_register("x", simulated.history(1000, 10, 0, 20), math.inf)
     assert repr(verdict).startswith("unknown: ran out of memory while checking 1,000 operations")
