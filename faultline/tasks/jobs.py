@@ -42,7 +42,7 @@ Repair = Annotated[
     Text,
     Value("MODE"),
     "With 'auto' (default), replicas are repaired in the background. With 'manual', you"
-    " must run `fab read-repair` or `fab merge-counters`.",
+    " have to reconcile them with `fab read-repair` or `fab merge-counters`.",
 ]
 Top = Annotated[
     Number, "Number of words to show at the end, or 'all'. Use 0 to show none (default: 10)."
@@ -287,7 +287,7 @@ class JobCommands(Commands):
     ) -> "Result[Output]":
         """Run your own map and reduce functions over files.
 
-        Example: fab map-reduce --app grep --arg pattern=sea --input 'in/*' --output out
+        Example: fab map-reduce --app grep --arg pattern=ox --input 'in/*' --output out
         """
         from faultline.jobs import run_map_reduce
 
