@@ -15,7 +15,7 @@ from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
 from faultline.testing import host_network
 from provision.build.cache import IN_CHECKOUT
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.netns import NAMESPACES
 from provision.inventory.model import Inventory
 from provision.inventory.units import ListOption, count, duration, number
@@ -106,7 +106,7 @@ class Cluster(CoreCluster, StudyCommands):
         from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
 
         inventory = self._inventory
-        if not abilities(inventory).is_local:
+        if not capabilities(inventory).is_local:
             raise Error(
                 "clients() only works with local hosts. For SSH hosts, run your clients in threads"
                 " and record their operations with faultline.History."
@@ -142,11 +142,11 @@ class Cluster(CoreCluster, StudyCommands):
                 "inside() would affect every task on this event loop. Start the loop inside the"
                 f" block instead: `with cluster.inside({host!r}): asyncio.run(...)`."
             )
-        if not abilities(hosts).is_local:
+        if not capabilities(hosts).is_local:
             raise Error(f"{host} is a remote machine. Use ssh to run your program there.")
         if host not in self.addresses:
             raise Error(f"Unknown host {host!r}. Choose from {', '.join(self.addresses)}.")
-        if not abilities(hosts).has_namespace:  # the hosts already share this process's network
+        if not capabilities(hosts).has_namespace:  # the hosts already share this process's network
             yield
             return
         namespace = NAMESPACES / hosts.namespace(hosts.host(host))

@@ -74,7 +74,8 @@ def faultline_cluster(
     with session.test() as cluster:
         yield cast("Cluster", cluster)
     if exits := session.exits():
-        text = "\n".join(["A program exited unexpectedly:", *exits[:SHOWN_EXITS]])
+        # Users match the first three words in warning filters, so they must not change.
+        text = "\n".join(["A program ended unexpectedly:", *exits[:SHOWN_EXITS]])
         if len(exits) > SHOWN_EXITS:
             text += f"\nand {len(exits) - SHOWN_EXITS:,} more"
         line = (request.node.location[1] or 0) + 1

@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 
 from provision import own_namespaces, system_programs
 from provision.connect.contract import ConnectionFailed, ConnectorError
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
@@ -51,7 +51,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
     Each lock is held by a remote command that exits when the connection closes. Raises
     ProvisionError if a host is already locked. Local hosts only need `cluster_lock`.
     """
-    if abilities(cluster.inventory).is_local:
+    if capabilities(cluster.inventory).is_local:
         yield
         return
     label = cluster.inventory.cluster.name

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from provision import own_namespaces
 from provision.build.cache import DATA
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.placement import placed
 from provision.inventory.model import Host, Inventory, load
 from provision.inventory.units import ListOption, TextOption, listed
@@ -25,7 +25,7 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"
     inventory = placed(load(path or os.environ.get("FAULTLINE_INVENTORY") or default))
-    if reaches_hosts and abilities(inventory).has_namespace:
+    if reaches_hosts and capabilities(inventory).has_namespace:
         own_namespaces.enter_unless_root()
     if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":
         raise UsageError(

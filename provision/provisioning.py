@@ -15,8 +15,8 @@ from typing import TypeVar
 from provision import rosters
 from provision.agent.inspection import Inspect
 from provision.connect import placement
-from provision.connect.factory import abilities
-from provision.connect.hosts import Hosts, divided
+from provision.connect.factory import capabilities
+from provision.connect.hosts import Hosts, split_results
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
 from provision.host import disk, namespaces
 from provision.host.actions import PreconditionError
@@ -52,9 +52,9 @@ def provision(
         run = _Provisioning(cluster, options, reporter)
         if note := placement.note(inventory):
             reporter.note(note)
-        if abilities(inventory).is_local:
+        if capabilities(inventory).is_local:
             run.prepare_machine(hosts[0], tallies[hosts[0].name])
-        if abilities(inventory).has_namespace:
+        if capabilities(inventory).has_namespace:
             _namespaces(inventory, hosts, options, reporter, tallies)
         with exclusive_hosts(cluster, hosts):
             secrets, facts = run.prepare(hosts, tallies)
@@ -121,7 +121,7 @@ class _Provisioning:
         facts = gather(connector, commands, outside=(outside := connector.lacks_network))
         if not facts.python:  # facts are gathered again once Python is installed
             return facts
-        checks, redis = readiness.own_checks(self.inventory, host), self.inventory.redis
+        checks, redis = readiness.readiness_checks(self.inventory, host), self.inventory.redis
         ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
         request = Inspect(checks=checks, address=host.address, ports=ports)
         python = shlex.quote(facts.python_path)
@@ -172,7 +172,7 @@ class _Provisioning:
                 del facts[host.name]
             facts |= installed
         others = [host for host in self.inventory.hosts if host.name not in tallies]
-        answers = self._in_order(facts | divided(self.cluster.each(self.facts, others))[0])
+        answers = self._in_order(facts | split_results(self.cluster.each(self.facts, others))[0])
         releases = {name: one.server_version for name, one in answers.items() if one.server}
         if len(set(releases.values())) > 1:
             named = ", ".join(f"{name} has {release}" for name, release in releases.items())

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TypedDict
 
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.host.programs.readiness import READY_SECONDS, Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
@@ -59,7 +59,9 @@ def restart(
             # Ignore errors here. The restart kills them again and reports any failures.
             cluster.each(lambda host: cluster.call(host, KillPrograms(names=own[host])), own)
         restarts = {host: RestartPrograms(names=own[host], empty=empty) for host in own}
-        _, failed = divided(cluster.each(lambda host: cluster.call(host, restarts[host]), own))
+        _, failed = split_results(
+            cluster.each(lambda host: cluster.call(host, restarts[host]), own)
+        )
         not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), READY_SECONDS)
         return _readiness(not_ready, failed | silent, listener)
 

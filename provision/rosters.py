@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.fields import read_table
 from provision.inventory.model import Host, Inventory
 from provision.inventory.schema import NETNS_HOST, SSH_HOST
@@ -29,7 +29,7 @@ def roster_file(hosts: Iterable[Host]) -> bytes:
 def orphans(inventory: Inventory, roster: Mapping[str, dict[str, Any]]) -> list[Host]:
     """Return the hosts that are in the roster but not the inventory, skipping invalid entries."""
     names = {host.name for host in inventory.hosts}
-    fields = NETNS_HOST if abilities(inventory).is_local else SSH_HOST
+    fields = NETNS_HOST if capabilities(inventory).is_local else SSH_HOST
     hosts = []
     for name, entry in sorted(roster.items()):
         problems: list[str] = []

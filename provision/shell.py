@@ -7,8 +7,8 @@ import subprocess
 import sys
 from typing import NoReturn, TypedDict
 
-from provision.connect.factory import abilities, connect
-from provision.connect.placement import astray
+from provision.connect.factory import capabilities, connect
+from provision.connect.placement import remapped_address_error
 from provision.host.programs import isolation
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
@@ -43,9 +43,9 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
     """Return the prefix that runs a command with a host's network and hostname."""
-    if not abilities(inventory).is_local:
+    if not capabilities(inventory).is_local:
         raise UsageError("This command only works with local hosts. Use `ssh` for remote hosts.")
-    if reason := astray(inventory, command_line):
+    if reason := remapped_address_error(inventory, command_line):
         raise UsageError(reason)
     if not host:
         return []

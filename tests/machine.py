@@ -28,7 +28,9 @@ def against_namespaces() -> str:
     """Return why this process cannot make hosts in namespaces, with users of their own; or ""."""
     if os.geteuid() != 0 or own_namespaces.is_only_user():
         return "needs root"
-    reason = placement.obstacle() or ("" if shutil.which("iptables") else "iptables is missing")
+    reason = placement.namespace_problem() or (
+        "" if shutil.which("iptables") else "iptables is missing"
+    )
     return f"needs network namespaces: {reason}" if reason else ""
 
 

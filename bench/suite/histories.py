@@ -14,6 +14,7 @@ from bench.suite.cases import CPU, OURS, Case, Table
 from bench.suite.plan import Plan
 from bench.suite.systems import RunResult
 
+# The import path also has to work in the older checkouts that --before compares.
 JUDGE = """
 import pathlib, sys, time
 from faultline.history.judges import judge

@@ -19,7 +19,7 @@ from faultline.history import operation as history
 from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.folder import HISTORY, Run, RunError, RunFolders
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import TextOption, one_of
 from provision.reporting.exit_codes import UsageError
@@ -77,9 +77,9 @@ def chaos(
     run_folders = RunFolders(inventory.runs.folder)
     written = _written(run_folders, schedule, replay, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
-    if counts and not inputs and not abilities(inventory).is_local:
+    if counts and not inputs and not capabilities(inventory).is_local:
         raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
-    if written and (schedule or not abilities(inventory).has_firewall):
+    if written and (schedule or not capabilities(inventory).has_firewall):
         rehearse(str(inventory.path), written, schedule or str(replay))
     for kind, why in () if written or faults else refusals.items():
         if KINDS[kind].program != HOST:  # disk faults are opt-in, so they need no warning

@@ -12,12 +12,12 @@ from faultline.chaos.leftovers import reason
 from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
-from faultline.faults.kind import HOST, Kind, Strike
+from faultline.faults.kind import HOST, Firing, Kind
 from faultline.faults.table import KINDS
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import History
 from faultline.tasks.command import Error
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Inventory
 
 
@@ -26,7 +26,7 @@ class _Armed(NamedTuple):
 
     kind: Kind
     targets: set[tuple[str, str]]
-    earlier: dict[str, set[Strike]]
+    earlier: dict[str, set[Firing]]
     operation: Operation
     record: ExitStack
 
@@ -59,7 +59,7 @@ class Nemesis:
             self.show(f"{self.history.now():.0f} s: {step.run}")
             earlier = self._firings(kind) if kind else {}
             hits = self._run(step, kind, operation)
-            if kind and kind.strikes and hits:
+            if kind and kind.firings and hits:
                 targets = {(hit["host"], hit["target"]) for hit in hits}
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
 
@@ -83,13 +83,13 @@ class Nemesis:
                 operation.result, operation.value["error"] = UNKNOWN, "the host did not respond"
             record.close()
 
-    def _firings(self, kind: Kind) -> dict[str, set[Strike]]:
+    def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
         """Return the recorded firings of this kind of fault on each reachable host."""
-        if not (firings := kind.strikes):
+        if not (firings := kind.firings):
             return {}
         with Hosts(self.inventory) as hosts:
             found = hosts.each(lambda h: firings(hosts.connector(h), self.inventory.folder(h)))
-        return divided(found)[0]
+        return split_results(found)[0]
 
     def _run(self, step: Step, kind: Kind | None, operation: Operation) -> list[dict[str, Any]]:
         """Run a step's command, record its outcome and return the affected targets."""

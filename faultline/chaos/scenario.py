@@ -123,7 +123,7 @@ def draw(
     rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - not used for security
     by_name = faults_of(inventory)
     # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
-    reached = [name for name in faults if workload != NONE or not by_name[name][0].strikes]
+    reached = [name for name in faults if workload != NONE or not by_name[name][0].firings]
     if not faults:
         raise UsageError("This cluster does not support any of the --faults types.")
     if not reached:

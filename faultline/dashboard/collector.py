@@ -8,7 +8,7 @@ from collections import deque
 from contextlib import suppress
 from typing import Any
 
-from faultline.jobs.progress.top_words import first_words
+from faultline.jobs.progress.top_words import read_top_words
 from faultline.jobs.progress.workers import Batch
 from faultline.observe.status import snapshot
 from faultline.observe.status.gathering import compose
@@ -74,7 +74,7 @@ class Collector:
             (job, _), begun = (wanted := self._counts), time.monotonic()
             if job and wanted != asked and begun - self.viewed_at < SILENCE_SECONDS:
                 with suppress(HostError):
-                    self._top, asked = dict(first_words(self._cluster, job, WORDS)), wanted
+                    self._top, asked = dict(read_top_words(self._cluster, job, WORDS)), wanted
             pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
 
     def snapshot(self) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from urllib.parse import quote
 
 from provision import own_namespaces
 from provision.build.extras import install_command
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.units import TextOption
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError, UsageError
@@ -41,7 +41,7 @@ def dashboard(
 ) -> Result[Served]:
     """Serve the dashboard on port ``number`` until the user presses Ctrl-C."""
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
-    if open_page and abilities(inventory).has_namespace:
+    if open_page and capabilities(inventory).has_namespace:
         own_namespaces.require()
     token = _token(token_file) if token_file else secrets.token_urlsafe(16)
     try:

@@ -18,7 +18,7 @@ from faultline.tasks.command import Error
 from provision.connect.contract import CommandFailed, ConnectionFailed, Connector, run_as
 from provision.connect.factory import connect_from_outside
 from provision.connect.files import Files
-from provision.connect.placement import astray
+from provision.connect.placement import remapped_address_error
 from provision.connect.session import Session
 from provision.host.programs import isolation
 from provision.inventory.model import Host, Inventory
@@ -105,7 +105,7 @@ class Runner(fabric.Remote):  # type: ignore[misc]
                 "disown is not supported, because the command would be killed when this program"
                 " exits. Use `nohup ... &` instead."
             )
-        if reason := astray(self.context.inventory, command):
+        if reason := remapped_address_error(self.context.inventory, command):
             raise Error(reason)
         # As in Fabric, the host's shell expands the values: {"PATH": "$PATH:/opt/bin"}.
         exports = "".join(f"export {name}={value}\n" for name, value in env.items())

@@ -12,7 +12,7 @@ from faultline.tasks.faults import FaultCommands
 from faultline.tasks.hosts import HostCommands
 from faultline.tasks.jobs import JobCommands
 from faultline.tasks.results import ResultCommands
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import INTERRUPTED, CommandError
 from provision.user_files.owner import other_owner
@@ -91,7 +91,7 @@ def _changes_user(path: str | None) -> bool:
     except CommandError:  # the command reports it
         return False
     if os.geteuid() != 0:
-        return abilities(inventory).has_namespace
+        return capabilities(inventory).has_namespace
     return other_owner(inventory.runs.folder) is not None
 
 

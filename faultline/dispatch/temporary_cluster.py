@@ -38,7 +38,7 @@ def enter_place_of_hosts() -> None:
     """
     if not system_programs.is_linux():
         raise UsageError(system_programs.NEEDS_LINUX)
-    if os.geteuid() != 0 and not placement.obstacle():
+    if os.geteuid() != 0 and not placement.namespace_problem():
         own_namespaces.enter_unless_root()
 
 

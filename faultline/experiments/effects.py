@@ -42,7 +42,7 @@ def effect(fault: Fault, run: Run, workers: int) -> str:
     lines = (run.path / "events.jsonl").read_text().splitlines()
     events: list[dict[str, Any]] = [json.loads(line) for line in lines]
     kind = KINDS[fault.kind]
-    if kind.strikes:
+    if kind.firings:
         died = _died(fault, events)
         text = f"{died} of {plural(len(fault.targets), 'worker')} crashed"
         return f"{fault.kind}: {text}" if died else ""

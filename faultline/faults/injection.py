@@ -13,7 +13,7 @@ from faultline.faults.report import A, FaultReport, NoEffectError, interrupted
 from faultline.faults.targets import Target, select
 from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
-from provision.connect.agent import unless_unprovisioned
+from provision.connect.agent import ignore_unprovisioned
 from provision.connect.hosts import Hosts, results_or_raise
 from provision.inventory.model import Host
 from provision.named_inventory import named_hosts
@@ -222,7 +222,7 @@ def end_faults(
     """Heal faults on the given hosts, and return the result or error for each host name."""
 
     def work(host: Host) -> Ending:
-        with unless_unprovisioned():
+        with ignore_unprovisioned():
             return hosts.call(host, request)
         return Ending(ended=[], left=[])
 

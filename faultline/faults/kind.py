@@ -34,7 +34,7 @@ class FaultPlan(NamedTuple):
         return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
 
 
-class Strike(NamedTuple):
+class Firing(NamedTuple):
     """A record that an armed fault fired on `target`. `text` uniquely identifies the event."""
 
     target: str
@@ -67,7 +67,7 @@ class Kind:
     #: Set for faults that are armed first and fire later, such as crash points. Given a host's
     #: connector and directory, it returns each time that the fault has fired. All other faults take
     #: effect as soon as they are injected.
-    strikes: Callable[[Connector, str], set[Strike]] | None = None
+    firings: Callable[[Connector, str], set[Firing]] | None = None
     short_forms: list[Kind] = field(default_factory=list, init=False)
 
     def short(self, name: str, program: str, *, ends: str = "", drawn_as: str = "") -> Kind:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypedDict
 
 from faultline.faults.recorded_faults import Exit, exits, history
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Host, Inventory
 from provision.reporting.result import Listener, Result, reasons
 
@@ -26,7 +26,7 @@ def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[F
             place = hosts.connector(host), inventory.folder(host)
             return history(*place, since), exits(*place, since)
 
-        by_host, failed = divided(hosts.each(read))
+        by_host, failed = split_results(hosts.each(read))
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     for name, reason in errors.items():
         listener.warn(f"{name}: {reason}")

@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 from faultline.faults.answers import Answer, Failure
 from provision.connect.agent import AgentError
 from provision.connect.contract import CommandFailed
-from provision.connect.hosts import divided
+from provision.connect.hosts import split_results
 from provision.reporting.exit_codes import Interrupted
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
@@ -49,7 +49,7 @@ class FaultReport(Generic[A]):
 
     def succeeded(self, by_host: Mapping[str, T | Exception]) -> dict[str, T]:
         """Record the errors in `by_host`, and return the successful results."""
-        results, failed = divided(by_host)
+        results, failed = split_results(by_host)
         for name, error in failed.items():
             self.fail(name, error)
         return results

@@ -10,9 +10,9 @@ COMMIT = one_of("delta", "fcall", "pipeline", "per-word")
 REPAIR = one_of("auto", "manual")
 SPLIT_SIZE = size().or_word("auto", "auto")
 #: The default limit on the number of published words.
-FIRST_WORDS = 100_000
+DEFAULT_PUBLISHED_WORDS = 100_000
 #: How many of the most frequent words to publish, or 0 for all.
-PUBLISH = count(1).or_word("all", 0).or_word("auto", FIRST_WORDS)
+PUBLISH = count(1).or_word("all", 0).or_word("auto", DEFAULT_PUBLISHED_WORDS)
 #: Number of rows to show.
 ROWS = count()
 #: A limit so large that it includes every word.

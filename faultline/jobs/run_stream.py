@@ -19,7 +19,7 @@ from faultline.runs import recorded
 from faultline.runs.folder import SHED
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
-from provision.connect.hosts import divided
+from provision.connect.hosts import split_results
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
 from provision.reporting.formats import sentence
@@ -167,7 +167,7 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
     with JobHosts(inventory) as cluster:
         name = finding.require(cluster, job).name
         words = ("windows", "--job", name)
-        answers, _ = divided(results := cluster.ask_each(inventory.replicas, *words))
+        answers, _ = split_results(results := cluster.ask_each(inventory.replicas, *words))
     by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
     found = [one | {"words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
     silent = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}

@@ -16,7 +16,7 @@ from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
 from faultline.jobs.progress.job_results import Figures, figures, outdated_line, summary_lines
-from faultline.jobs.progress.top_words import first_words, table
+from faultline.jobs.progress.top_words import read_top_words, table
 from faultline.jobs.state import job_list
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import sample
@@ -75,15 +75,15 @@ def start_job(
     *,
     top: int,
     wait: bool,
-    anew: bool = False,
+    from_scratch: bool = False,
 ) -> Result[JobResult]:
     """Run a job and return its statistics and most frequent words.
 
-    If ``anew`` is true, a finished job with the same name is deleted first.
+    If ``from_scratch`` is true, a finished job with the same name is deleted first.
     """
     begun: list[str] = []
     with JobHosts(inventory) as cluster:
-        delete = partial(_delete_ended, cluster, listener) if anew else None
+        delete = partial(_delete_ended, cluster, listener) if from_scratch else None
         try:
             job = submission.start(cluster, request, begun.append, delete, listener.say)
             action = "attached" if job.attached else "started"
@@ -139,7 +139,7 @@ def final_words(
     warned = False
     while True:
         progress = follow_to_end()
-        words = first_words(cluster, job, top, progress.outcomes)
+        words = read_top_words(cluster, job, top, progress.outcomes)
         states = {outcome["state"] for outcome in progress.outcomes.values()}
         if not states or words.get("digest") in (None, *states):  # older hosts send no digest
             return progress, words

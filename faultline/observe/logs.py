@@ -9,7 +9,7 @@ from typing import NotRequired, TypedDict
 from faultline.wc_client.hosts import JobHosts
 from provision.connect.contract import Connector
 from provision.connect.factory import connect
-from provision.connect.hosts import divided
+from provision.connect.hosts import split_results
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
@@ -71,7 +71,7 @@ def of_tasks(
             user = inventory.worker_user
             return cluster.connector(host).run(command, user=user, check=False).stdout
 
-        outputs, errors = divided(cluster.on_all(read, hosts))
+        outputs, errors = split_results(cluster.on_all(read, hosts))
     unreachable = {host: str(error) for host, error in errors.items()}
     for reason in unreachable.values():
         listener.say(reason)

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from faultline.wc_client.hosts import HostError, JobHosts
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
 from provision.inventory.model import Host, Inventory
 from provision.reporting.result import Listener, Result, Verbatim
@@ -51,7 +51,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
             with suppress(HostError):
                 job = finding.find(cluster)
     shell = ""
-    if not abilities(inventory).is_local:
+    if not capabilities(inventory).is_local:
         shell = f"{place['enter']}{'' if target.user in ('', 'root') else ' sudo -s'}"
     return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
 
@@ -65,9 +65,9 @@ def _check(cluster: JobHosts, host: Host, place: Place) -> None:
 
 
 def _enter(inventory: Inventory, host: Host) -> str:
-    if abilities(inventory).has_namespace:
+    if capabilities(inventory).has_namespace:
         return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
-    if abilities(inventory).is_local:
+    if capabilities(inventory).is_local:
         return "env"
     address = host.ssh_address or host.address
     return f"ssh -t -p {host.port} {host.user}@{address}"

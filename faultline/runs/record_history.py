@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any, TypedDict, cast
 
 from faultline.faults.recorded_faults import history
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.verdict import Verdict
 from faultline.runs.events import Event, event, of_fault
 from faultline.runs.folder import HISTORY, VERDICT, RunFolders
 from faultline.runs.seconds import PERCENTILES, csv_text, percentiles
 from provision.build.cache import version
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
@@ -55,7 +55,7 @@ def record_history(
     operations, texts = _operations(file), _logs(logs) if logs else {}
     start, end = _span(operations)
     with Hosts(inventory) as hosts:
-        found, failed = divided(
+        found, failed = split_results(
             hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
         )
     missing = {host: str(error) for host, error in failed.items()}

@@ -201,7 +201,9 @@ class JobCommands(Commands):
         if update:
             change = partial(revisions.update, request=request)
             return revise_job.revise(inventory, change, listener, top=words, wait=wait)
-        return start_job.start_job(inventory, request, listener, top=words, wait=wait, anew=replace)
+        return start_job.start_job(
+            inventory, request, listener, top=words, wait=wait, from_scratch=replace
+        )
 
     @command
     def stream(

@@ -24,8 +24,8 @@ from faultline.tasks.command import Error
 from faultline.testing.clients.block import cluster_environment
 from faultline.testing.host_network import guarded
 from provision import own_namespaces
-from provision.connect.factory import abilities
-from provision.connect.placement import astray
+from provision.connect.factory import capabilities
+from provision.connect.placement import remapped_address_error
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
@@ -164,8 +164,11 @@ def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[S
 
 def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
     """Map each host address that would be routed off this machine to an error message."""
-    if not abilities(inventory).has_namespace:
-        return {address: astray(inventory, address) for address in inventory.cluster.written}
+    if not capabilities(inventory).has_namespace:
+        return {
+            address: remapped_address_error(inventory, address)
+            for address in inventory.cluster.written
+        }
     return {
         address: f"{name} ({address}) is only reachable from inside the cluster."
         f" Connect within `with cluster.inside({name!r}):` or use cluster.clients()."

@@ -99,7 +99,7 @@ def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R
 
 
 @contextmanager
-def unless_unprovisioned() -> Iterator[None]:
+def ignore_unprovisioned() -> Iterator[None]:
     """Suppress the error that is raised when a host is not provisioned."""
     try:
         yield

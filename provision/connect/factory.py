@@ -10,7 +10,7 @@ from provision.connect.netns import JoiningConnector, NetnsConnector
 from provision.inventory.model import Host, Inventory
 
 
-def abilities(inventory: Inventory) -> type[Connector]:
+def capabilities(inventory: Inventory) -> type[Connector]:
     """Return a connector class whose flags describe what the cluster's hosts support."""
     # SshConnector uses the default flags and is slow to import.
     if inventory.cluster.connection == "ssh":
@@ -24,9 +24,9 @@ def connect(inventory: Inventory, host: Host) -> Connector:
     ConnectionFailed is normally raised on first use too, but it is raised immediately if the host
     is a namespace and this process is not root.
     """
-    if abilities(inventory).has_namespace:
+    if capabilities(inventory).has_namespace:
         return NetnsConnector(host, inventory.namespace(host))
-    if abilities(inventory).is_local:
+    if capabilities(inventory).is_local:
         return LoopbackConnector(host)
     from provision.connect.ssh import SshConnector  # noqa: PLC0415
 
@@ -35,6 +35,6 @@ def connect(inventory: Inventory, host: Host) -> Connector:
 
 def connect_from_outside(inventory: Inventory, host: Host) -> Connector:
     """Return a connector that works without moving this process into the user namespace."""
-    if abilities(inventory).has_namespace and os.geteuid() != 0:
+    if capabilities(inventory).has_namespace and os.geteuid() != 0:
         return JoiningConnector(host, inventory.namespace(host))
     return connect(inventory, host)

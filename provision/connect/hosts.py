@@ -87,7 +87,9 @@ class Hosts:
         return results
 
 
-def divided(results: Mapping[str, T | Exception]) -> tuple[dict[str, T], dict[str, Exception]]:
+def split_results(
+    results: Mapping[str, T | Exception],
+) -> tuple[dict[str, T], dict[str, Exception]]:
     """Split per-host results into two dicts: successes and exceptions."""
     failed = {name: result for name, result in results.items() if isinstance(result, Exception)}
     good = {name: r for name, r in results.items() if not isinstance(r, Exception)}

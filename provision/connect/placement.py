@@ -18,7 +18,7 @@ from pathlib import Path
 from zlib import crc32
 
 from provision import own_namespaces, system_programs
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.checks import SOCKET_PATH_BYTES
 from provision.inventory.model import Inventory
 from provision.inventory.schema import DEFAULT_DATA
@@ -57,15 +57,15 @@ def placed(inventory: Inventory) -> Inventory:
             f'{inventory.path} sets connection = "{wanted}", but cluster {name} already uses'
             f' {KINDS[kind]}. Set connection = "auto" to use or destroy the existing hosts.'
         )
-    fallback = obstacle() if wanted == "auto" and not kind else ""
+    fallback = namespace_problem() if wanted == "auto" and not kind else ""
     kind = kind or (wanted if wanted != "auto" else LOOPBACK if fallback else NETNS)
     inventory = replace(inventory, cluster=replace(inventory.cluster, connection=kind))
-    if abilities(inventory).has_namespace:
+    if capabilities(inventory).has_namespace:
         return inventory
     return _on_loopback(inventory, data or _new_folder(inventory), fallback)
 
 
-def obstacle() -> str:
+def namespace_problem() -> str:
     """Return the reason why this user cannot use network namespaces, or "" if they work."""
     if os.geteuid() == 0 and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
@@ -84,7 +84,7 @@ def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
 
 def note(inventory: Inventory) -> str:
     """Return a note explaining that hosts run as plain processes, or "" if they do not."""
-    if abilities(inventory).has_firewall:
+    if capabilities(inventory).has_firewall:
         return ""
     text = f"Hosts are plain processes on {inventory.cluster.subnet}"
     if reason := inventory.cluster.fallback:
@@ -92,7 +92,7 @@ def note(inventory: Inventory) -> str:
     return f"{text}."
 
 
-def astray(inventory: Inventory, text: str) -> str:
+def remapped_address_error(inventory: Inventory, text: str) -> str:
     """Return an error message if `text` contains a remapped host address, or "" otherwise.
 
     Plain-process hosts use loopback addresses, so traffic to the addresses written in the inventory
@@ -183,7 +183,7 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
     )
     for program in inventory.programs:
         text = " ".join(value for _, value in (*program.lines, *program.environment))
-        if reason := astray(inventory, text):
+        if reason := remapped_address_error(inventory, text):
             where = f"{inventory.path}: [[programs]] {program.name}"
             raise UsageError(
                 f"{where}: {reason} Use a placeholder such as {{address}}, {{all:PORT}} or {{h1}}."

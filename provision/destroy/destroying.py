@@ -16,7 +16,7 @@ from provision.agent.disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.destroy import removal
 from provision.exclusive import cluster_lock, exclusive_hosts
@@ -152,7 +152,7 @@ def _destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dic
             if isinstance(result, Exception):
                 tallies[name].fail(result)
                 reporter.event(name, "failed", str(result).removeprefix(f"{name}: "))
-    if abilities(inventory).has_namespace:
+    if capabilities(inventory).has_namespace:
         _namespaces(inventory, hosts, reporter, tallies)
     return tallies
 

@@ -21,7 +21,7 @@ from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.build import extension
 from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.doctor.leftovers import leftovers
 from provision.doctor.trials import (
@@ -61,9 +61,9 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
     """Check this machine and any remote hosts, and yield the findings."""
     yield from _python(sys.version_info[:3])
     yield from _compiled_kernel()
-    sees_faults = not abilities(inventory).has_namespace or os.geteuid() == 0
+    sees_faults = not capabilities(inventory).has_namespace or os.geteuid() == 0
     faults: Iterable[Finding] = _faults(inventory) if sees_faults else ()
-    if abilities(inventory).is_local:
+    if capabilities(inventory).is_local:
         with ThreadPoolExecutor(1) as pool:  # ask the agents while the other checks run
             listing = pool.submit(list[Finding], faults)
             yield from _this_machine(inventory)
@@ -77,7 +77,7 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
 
 def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     """Check that this machine can run local hosts."""
-    has_namespace, data = abilities(inventory).has_namespace, inventory.hosts[0].data
+    has_namespace, data = capabilities(inventory).has_namespace, inventory.hosts[0].data
     yield from _root() if has_namespace else _plain_processes(inventory)
     yield from _programs(inventory, _run_here)
     yield from _try((*raft_trials(inventory), *disk_trials(inventory)), _run_here)
@@ -183,7 +183,7 @@ def _root() -> Iterator[Finding]:
 
 
 def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
-    reason = inventory.cluster.fallback or placement.obstacle()
+    reason = inventory.cluster.fallback or placement.namespace_problem()
     text = f"plain processes on {inventory.cluster.subnet}"
     problem = f"{text}, because namespaces are unavailable. {reason}"
     fix = f"Without a firewall, only the word count can be partitioned. {placement.REMEDY}"
@@ -265,7 +265,7 @@ def _faults(inventory: Inventory) -> Iterator[Finding]:
 
     def list_faults(host: Host) -> list[ActiveFault]:
         # A reboot removes a host's namespace, but not its fault records.
-        with agent.unless_unprovisioned():
+        with agent.ignore_unprovisioned():
             return hosts.call(host, ListFaults(), outside=True)
         return []
 

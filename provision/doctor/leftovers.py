@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cgroups.processes import all_pids
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.host import namespaces
 from provision.host.layout import user_comment
 from provision.inventory.model import Inventory
@@ -84,7 +84,7 @@ def _items(inventory: Inventory) -> Iterator[_Item]:
         if name not in expected:
             owner = name.rpartition("-")[0].removeprefix("fl-")
             yield _Item(owner, f"namespace {name}", namespaces.pids([name]), f"ip netns del {name}")
-    data = inventory.hosts[0].data if abilities(inventory).is_local else DEFAULT_DATA
+    data = inventory.hosts[0].data if capabilities(inventory).is_local else DEFAULT_DATA
     for folder in _host_folders(Path(data)):
         owner = folder.parent.name
         if owner != inventory.cluster.name or folder.name not in hosts:

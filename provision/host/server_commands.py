@@ -10,7 +10,7 @@ from __future__ import annotations
 import shlex
 
 from provision import system_programs
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.host.exposure import exposed_script
 from provision.inventory.model import Inventory
 from provision.system_programs import NOBODY
@@ -28,14 +28,14 @@ def server(inventory: Inventory) -> str:
     """Return a shell expression for the Redis server's path, which is empty if Redis is unused."""
     if not inventory.cluster.counting:
         return "''"
-    is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
+    is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
     more = system_programs.own_servers(one_user) if is_local else ()
     return named_server(inventory) or system_programs.redis_word(more)
 
 
 def python(inventory: Inventory) -> str:
     """Return a shell expression for the host's Python path, which is empty if none is found."""
-    is_local, one_user = abilities(inventory).is_local, inventory.redis_user == "root"
+    is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
     if path := inventory.cluster.python:  # root runs it only if other users cannot modify it
         first = [f'$([ -n "$({_unsafe_paths_script(inventory, path)})" ] || echo {path})']
     else:

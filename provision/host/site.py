@@ -18,7 +18,7 @@ from provision import rosters, system_programs
 from provision.agent.programs import reaper
 from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
 from provision.host import disk, operations, sentinel, server_commands, templates
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
@@ -83,7 +83,7 @@ class Site:
         self.has_redis = host in inventory.redis_hosts
         self.is_origin = host in inventory.origins
         self.repairs = host in inventory.repairing
-        self.has_firewall = abilities(inventory).has_firewall
+        self.has_firewall = capabilities(inventory).has_firewall
         self.is_raft = server_commands.is_raft(inventory)
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.stages = (
@@ -336,7 +336,7 @@ class Site:
 
     @property
     def _shares_machine(self) -> bool:
-        return abilities(self.inventory).is_local
+        return capabilities(self.inventory).is_local
 
     def _worker_group(self, facts: Facts) -> str:
         user = facts.users.get(self.inventory.worker_user)

@@ -84,7 +84,9 @@ def test_every_refused(typed: str) -> None:
 def test_words() -> None:
     assert option_values.TOKENIZER.option("--tokenizer", "tweets-csv") == "tweets-csv"
     assert option_values.PUBLISH.option("--publish", "all") == 0
-    assert option_values.PUBLISH.option("--publish", "auto") == option_values.FIRST_WORDS
+    assert (
+        option_values.PUBLISH.option("--publish", "auto") == option_values.DEFAULT_PUBLISHED_WORDS
+    )
     with pytest.raises(UsageError, match=r"whitespace, letters, tweets.*'words'"):
         option_values.TOKENIZER.option("--tokenizer", "words")
     with pytest.raises(UsageError, match=r"auto.*all.*at least 1, got '0'"):

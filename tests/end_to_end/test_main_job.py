@@ -11,7 +11,7 @@ import pytest
 
 import faultline
 from provision.connect import placement
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from tests.machine import skip
 from tests.netns import TestCluster, poll, unique_name, write_inventory
 
@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.main]
 )
 def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestCluster]:
     """The best kind is made by "auto"."""
-    reason = placement.obstacle()
+    reason = placement.namespace_problem()
     if reason and request.param == placement.NETNS:
         skip(f"needs network namespaces: {reason}")
     is_best = bool(reason) or request.param == placement.NETNS
@@ -38,7 +38,7 @@ def lab(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TestCluster]
 
 
 def test_counts_stay_exact_under_faults(lab: TestCluster) -> None:
-    has_firewall = abilities(lab.inventory).has_firewall
+    has_firewall = capabilities(lab.inventory).has_firewall
 
     def fab(*words: str) -> dict[str, Any]:
         """A busy machine may make a replica look away for a moment."""

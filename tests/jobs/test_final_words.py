@@ -18,7 +18,7 @@ def test_words_of_an_earlier_state_are_passed_over(
 ) -> None:
     # Given a replica that is empty, then half filled, then whole or of an earlier version
     answers = iter([{"digest": ""}, {"digest": "half"}, last | {"words": [("a", 2)]}])
-    monkeypatch.setattr(start_job, "first_words", lambda *_: {"host": "h1", **next(answers)})
+    monkeypatch.setattr(start_job, "read_top_words", lambda *_: {"host": "h1", **next(answers)})
     monkeypatch.setattr(start_job, "RETRY_SECONDS", 0.0)
     progress = Progress({"h1": {"phase": "done", "outcome": {"state": "end"}}})
     cluster: Any = None

@@ -11,7 +11,7 @@ import pytest
 
 from provision.host import namespaces
 from tests.disks import devices, give_disks, killed_in_copy
-from tests.faults.test_family import lives
+from tests.faults.test_process_tree import lives
 from tests.netns import TestCluster, netns_cluster, poll
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("e2fsprogs")]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import faultline
-from faultline.history.judges import judge
+from faultline.history.checker import judge
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.runs.record_history import client_events, keep_history, seconds
 from provision.inventory.model import load

@@ -143,7 +143,7 @@ def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: 
     (tmp_path / "tests/test_thin.py").write_text(THIN)
     done = run_pytest(tmp_path)
     assert "= 4 passed" in done.stdout, done.stdout + done.stderr
-    assert done.stdout.count("A program exited unexpectedly") == 1, done.stdout
+    assert done.stdout.count("A program ended unexpectedly") == 1, done.stdout
     assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", done.stdout), (
         done.stdout
     )

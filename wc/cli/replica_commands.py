@@ -29,7 +29,7 @@ from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec, SpecError
 from wc.replication import checkpoints
 from wc.replication.bases.delta_archive import Archive
-from wc.replication.bases.delta_search import lacking_deltas
+from wc.replication.bases.delta_search import unretractable_splits
 from wc.replication.job_deletion import delete
 from wc.replication.repair_jobs import repair_jobs
 from wc.transfer.export import export
@@ -126,7 +126,7 @@ def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
     """Read {origin: dots} from standard input and return the dots that cannot be retracted here."""
     replicas, archive = ReplicaSet(cfg, "driver"), Archive(cfg.jobs / options.job)
     lacks = {
-        origin: lacking_deltas(replicas, options.job, origin, seqs, archive)
+        origin: unretractable_splits(replicas, options.job, origin, seqs, archive)
         for origin, seqs in json.load(sys.stdin).items()
     }
     replicas.close()

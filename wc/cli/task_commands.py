@@ -74,7 +74,7 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
             ) from None
         raise
     if request.publishes:
-        output.require_possible(request.tasks.output)
+        output.require_available(request.tasks.output)
     existed = job.folder.exists()
     if not existed:
         job.make_folder()

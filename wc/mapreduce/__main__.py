@@ -26,7 +26,7 @@ from wc.mapreduce.app import AppError, load
 from wc.mapreduce.app_output import STDERR, STDOUT, redirected
 from wc.mapreduce.engines import ENGINES
 from wc.mapreduce.job import Counters, MapReduceJob
-from wc.mapreduce.output import publish, require_possible
+from wc.mapreduce.output import publish, require_available
 from wc.mapreduce.readers import READERS, SPLITTABLE
 from wc.mapreduce.runs import DamagedRun
 
@@ -143,7 +143,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
 
     May raise AppError, InputError, BadInput, DamagedRun, UsageError or OSError.
     """
-    require_possible(options.output)
+    require_available(options.output)
     if options.keep:
         options.keep.mkdir(parents=True, exist_ok=True)
     began, job = time.monotonic(), _plan(options)

@@ -52,7 +52,7 @@ def fields(value: Any) -> tuple[bytes, ...]:
     return (value if isinstance(value, bytes) else str(value).encode(),)
 
 
-def require_possible(output: str) -> None:
+def require_available(output: str) -> None:
     """Raise OSError if the output already exists or its parent directory is not writable."""
     name = f"--output {printable(output)}"
     if storage.is_url(output):

@@ -16,7 +16,7 @@ from faultline.chaos.trials import trials
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cuts
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.output import exit_on_broken_pipe
@@ -88,7 +88,7 @@ def _hosts(path: str) -> list[str]:
     inventory = open_inventory(path)
     hosts = [host.name for host in inventory.replicas]
     if (
-        not abilities(inventory).is_local
+        not capabilities(inventory).is_local
         or len(hosts) not in (2, 3)
         or len(hosts) != len(inventory.hosts)
     ):

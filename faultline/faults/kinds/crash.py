@@ -6,7 +6,7 @@ from random import Random
 
 from faultline.faults.answers import Begun, Ended
 from faultline.faults.injection import begin, end
-from faultline.faults.kind import FaultPlan, Kind, Strike, fork_rng
+from faultline.faults.kind import FaultPlan, Firing, Kind, fork_rng
 from faultline.faults.options import FaultCall
 from faultline.faults.targets import Target
 from provision.agent.faults.word_count import ArmCrashPoint
@@ -39,16 +39,16 @@ def _draw(rng: Random, _: Inventory) -> str:
     return f"--at {at if at in REACHED else fork_rng(rng).choice(REACHED)}"
 
 
-def _logged_crashes(connector: Connector, folder: str) -> set[Strike]:
+def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
     """Find the crashes that the workers have logged (see wc/worker/crash_points.py)."""
     command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
     lines = connector.run(command).stdout.splitlines()
-    return {Strike(line.partition(".")[0], line.partition(":")[2]) for line in lines}
+    return {Firing(line.partition(".")[0], line.partition(":")[2]) for line in lines}
 
 
 CRASH_WORKER = Kind(
     "crash-worker", "crashes", "worker", ends="crash-worker --off", lasts=True, drawn_as="crash",
-    draw=_draw, strikes=_logged_crashes,
+    draw=_draw, firings=_logged_crashes,
 )  # fmt: skip
 
 

@@ -23,7 +23,7 @@ from faultline.faults.report import FaultReport, NoEffectError, interrupted
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.partition import Partition
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.result import Result
@@ -40,7 +40,7 @@ def _draw(rng: Random, inventory: Inventory) -> str:
     # same.
     left, right = (",".join([host, *others[side::2]]) for side in (0, 1))
     shapes = [f"--one-way {host}:{others[0]}", f"--groups '{left}|{right}'", "--ring"]
-    packet_options = ("--loss 30", "--rate 1mbit") if abilities(inventory).has_firewall else ()
+    packet_options = ("--loss 30", "--rate 1mbit") if capabilities(inventory).has_firewall else ()
     return rng.choice((f"--isolate {host}", further.choice(shapes[: len(others)]), *packet_options))
 
 
@@ -53,7 +53,7 @@ PARTITION = Kind(
 def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> Result[Partitioned]:
     inventory, dry_run = request.inventory, request.dry_run
     spec, command, seed = parse_partition(inventory, shape)
-    seconds, firewall = request.seconds, abilities(inventory).has_firewall
+    seconds, firewall = request.seconds, capabilities(inventory).has_firewall
     name = PARTITION.id(tag := secrets.token_hex(3))
     answer = Partitioned(
         id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
@@ -132,7 +132,7 @@ def _measure(
     rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, ports)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
-    title = "Measured reachability" if abilities(inventory).has_firewall else "Reachability"
+    title = "Measured reachability" if capabilities(inventory).has_firewall else "Reachability"
     scope = "from each host's workers" if inventory.cluster.counting else "between hosts"
     report.say(f"{title} {scope}:")
     for line in reachability.matrix_lines(rows):

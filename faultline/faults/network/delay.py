@@ -11,7 +11,7 @@ from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
 from faultline.faults.report import FaultReport, NoEffectError
 from provision.agent.probe import MeasureRoundTrips
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.doctor.trials import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.model import Host
 from provision.reporting.formats import format_list
@@ -37,7 +37,7 @@ def choose_backend(
         def run(host: Host) -> int:
             return hosts.connector(host).run(trial, check=False).exit_code
 
-        codes, _ = divided(hosts.each(run, map(hosts.inventory.host, sorted(names))))
+        codes, _ = split_results(hosts.each(run, map(hosts.inventory.host, sorted(names))))
         return [name for name, code in codes.items() if code]
 
     if not (senders := lacking(NETEM, {sender for sender, _ in spec.cuts})):

@@ -22,7 +22,7 @@ from faultline.faults.network.topology import Cuts
 from provision.agent.faults.iptables import Rule
 from provision.agent.faults.partition import Hold, Partition
 from provision.agent.faults.tc import Queue
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import describe_duration
@@ -68,7 +68,7 @@ class PartitionSpec:
 def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
     """Return the hosts that need rules for a partition."""
     names = {host for host, _ in spec.links}
-    if spec.shaped or not abilities(inventory).has_firewall:
+    if spec.shaped or not capabilities(inventory).has_firewall:
         names |= {sender for sender, _ in spec.cuts}
     if spec.dead or spec.loss is not None or spec.by_nfqueue:
         names |= {receiver for _, receiver in spec.cuts}
@@ -79,7 +79,7 @@ def plan(
     inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
 ) -> FaultPlan:
     """Return the plan for one of the affected hosts. `tag` has 6 hexadecimal digits."""
-    if not abilities(inventory).has_firewall:
+    if not capabilities(inventory).has_firewall:
         return stalls.plan(inventory, host, spec.cuts, spec.links, name)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
     receivers = _hosts(inventory, (b for a, b in spec.cuts if a == host.name))
@@ -145,7 +145,7 @@ def _exempt(
 
     The controller may be running on one of the peers, or using one as a jump host.
     """
-    if abilities(inventory).is_local:
+    if capabilities(inventory).is_local:
         return []
     own, other, side = ("--dport", "--sport", "-s")
     if hook == "OUTPUT":

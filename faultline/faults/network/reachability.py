@@ -10,8 +10,8 @@ import time
 from collections.abc import Container, Iterable
 
 from provision.agent.probe import Probe, describe
-from provision.connect.factory import abilities
-from provision.connect.hosts import Hosts, divided
+from provision.connect.factory import capabilities
+from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
 
@@ -32,7 +32,7 @@ def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int]
         targets=[f"{peer.address}:{port}" for peer in inventory.hosts for port in numbers],
         seconds=seconds,
         user=inventory.worker_user,
-        cuts="" if abilities(inventory).has_firewall else cuts_folder(inventory.folder(host)),
+        cuts="" if capabilities(inventory).has_firewall else cuts_folder(inventory.folder(host)),
     )
 
 
@@ -62,7 +62,7 @@ def matrix(
     def row(host: Host) -> Row:
         return of_probe(inventory, hosts.call(host, probe(inventory, host, seconds, ports)))
 
-    return divided(hosts.each(row))
+    return split_results(hosts.each(row))
 
 
 def await_connectivity(

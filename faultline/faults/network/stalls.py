@@ -9,7 +9,7 @@ from __future__ import annotations
 from faultline.faults.kind import FaultPlan
 from faultline.faults.network.topology import Cuts
 from provision.agent.faults.partition import StallClients
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.placement import REMEDY
 from provision.host.layout import cuts_folder
 from provision.inventory.model import Host, Inventory
@@ -23,7 +23,7 @@ def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: b
     Set `packet_options` if it uses --loss, --rate, --delay or --port, and `only_links` if it
     uses --links.
     """
-    if abilities(inventory).has_firewall:
+    if capabilities(inventory).has_firewall:
         return ""
     mode = inventory.redis.replication
     if packet_options:

@@ -7,14 +7,14 @@ import json
 import msgspec
 
 from faultline.wc_client.hosts import Answer, JobHosts
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from wc.jobs.tasks import Tasks
 
 
 def is_output_local(inventory: Inventory, output: str) -> bool:
     """Return True if both the hosts and the output directory are on this machine."""
-    return abilities(inventory).is_local and "://" not in output
+    return capabilities(inventory).is_local and "://" not in output
 
 
 def ask(cluster: JobHosts, command: str, tasks: Tasks, job: str = "") -> Answer:

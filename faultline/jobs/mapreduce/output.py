@@ -21,7 +21,7 @@ from wc.core.files.atomic_file import sync_folder
 SUCCESS = "_SUCCESS"
 
 
-def require_possible(output: Path) -> None:
+def require_available(output: Path) -> None:
     """Raise JobError if the output already exists or its parent directory is not writable."""
     if os.path.lexists(output):
         raise JobError(f"--output {output} already exists. Remove it or choose another path.")

@@ -11,7 +11,7 @@ from faultline.jobs.mapreduce.hosts import is_output_local
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.specifying import require_valid_name
 from faultline.jobs.state import job_names
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import (
     ListOption,
@@ -114,7 +114,7 @@ def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> 
     """
     if typed:
         return f"{absolute(typed)}/.{name}"
-    if abilities(inventory).is_local:
+    if capabilities(inventory).is_local:
         return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
     if "://" in output:
         raise UsageError(

@@ -55,7 +55,7 @@ def run(
     start, tasks = time.monotonic(), request.tasks
     here = is_output_local(cluster.inventory, request.tasks.output)
     if here:
-        output.require_possible(Path(request.tasks.output))
+        output.require_available(Path(request.tasks.output))
     app = ask(cluster, "begin-tasks", tasks)
     tasks = replace(tasks, reader=app["reader"])
     with _cleanup_on_error(cluster, request, resumed=app["known"]) as keep:

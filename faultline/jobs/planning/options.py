@@ -5,7 +5,7 @@ from __future__ import annotations
 from faultline.jobs import option_values as allowed
 from faultline.jobs.planning import commit_variants, input_patterns
 from faultline.jobs.planning.specifying import JobRequest
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import QuantityOption, TextOption, count
 from provision.reporting.exit_codes import UsageError
@@ -39,7 +39,7 @@ def job_request(
         raise UsageError(
             "--input is required. Specify the files to count, for example --input '/path/*.txt'."
         )
-    if local and abilities(inventory).is_local:
+    if local and capabilities(inventory).is_local:
         raise UsageError(
             "--local cannot be used on this cluster, because all hosts run on one machine and see "
             "the same files."

@@ -101,7 +101,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
     if request.workers not in (0, len(spec.workers)):
         differences.append(f"--workers {len(spec.workers) or 'all'}")
     if request.publish not in (None, spec.publish):
-        words = {0: "all", option_values.FIRST_WORDS: "auto"}
+        words = {0: "all", option_values.DEFAULT_PUBLISHED_WORDS: "auto"}
         differences.append(f"publish {words.get(spec.publish, spec.publish)}")
     if request.commit not in (None, spec.commit):
         differences.append(f"--commit {spec.commit}")
@@ -138,7 +138,7 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     # Estimate the mean split size. A split with several files is at most SMALLEST_SPLIT bytes.
     mean = max(1, min(split, max(mean, min(SMALLEST_SPLIT, files_in_split * mean))))
     max_splits = STREAM_SPLITS if request.stream else BATCH_SPLITS
-    publish = option_values.FIRST_WORDS if request.publish is None else request.publish
+    publish = option_values.DEFAULT_PUBLISHED_WORDS if request.publish is None else request.publish
     return JobSpec(
         name=request.name or job_names.automatic("stream" if request.stream else "job"),
         input=request.input,

@@ -8,7 +8,7 @@ from provision.inventory.model import Host
 from wc.core.records import TopWords
 
 
-def first_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
+def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
     """Return up to ``limit`` of a job's most frequent words, trying the hosts in ``best`` first.
 
     A limit of 0 returns no words, and ALL_WORDS returns all of them.

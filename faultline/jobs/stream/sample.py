@@ -11,7 +11,7 @@ from faultline.jobs.state.job_state import ask, facts_of, job_state
 from faultline.jobs.stream import starting
 from faultline.jobs.stream.options import DEFAULT_BYTES
 from faultline.wc_client.hosts import JobHosts
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.hosts import results_or_raise
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec
@@ -38,7 +38,7 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
     """Start a sample job and return its specification. Raises JobError or HostError."""
     origins = cluster.inventory.origins
     # The text is written to a host's own directory, which other machines cannot see.
-    shared = request.shared and abilities(cluster.inventory).is_local
+    shared = request.shared and capabilities(cluster.inventory).is_local
     writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
     written = cluster.on_all(lambda h: cluster.ask(h, "sample", "--files", str(files)), writers)
     names = job_names.ask(cluster)

@@ -16,7 +16,7 @@ from faultline.jobs.progress.progress_bar import repair_notice
 from faultline.runs.seconds import PERCENTILES, merged, percentile
 from faultline.wc_client.hosts import JobHosts
 from provision.agent.faults.engine import ActiveFault, ListFaults
-from provision.connect.hosts import divided
+from provision.connect.hosts import split_results
 from provision.reporting.formats import format_size, plural
 from wc.jobs.spec import JobSpec
 
@@ -155,7 +155,7 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
 
     def update_faults() -> None:
         while not stop.wait(FAULTS_SECONDS):
-            by_host, _ = divided(cluster.each(lambda host: cluster.call(host, ListFaults())))
+            by_host, _ = split_results(cluster.each(lambda host: cluster.call(host, ListFaults())))
             view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
 
     threading.Thread(target=update_faults, name="faults", daemon=True).start()

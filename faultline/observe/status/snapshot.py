@@ -11,8 +11,8 @@ from provision.agent.snapshot import TakeSnapshots
 from provision.connect import agent
 from provision.connect.contract import Connector
 from provision.host.layout import FORMAT
-from provision.host.programs.readiness import own_checks
-from provision.host.supervisord.processes import of_infos
+from provision.host.programs.readiness import readiness_checks
+from provision.host.supervisord.processes import parse_processes
 from provision.inventory.model import Host, Inventory
 from wc.core.records import Snapshot
 
@@ -23,7 +23,7 @@ PROBE_SECONDS = 0.4
 def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
     """Fetch a host's snapshot, including the given job or the latest job. Raises ConnectorError."""
     host = connector.host
-    with agent.unless_unprovisioned():
+    with agent.ignore_unprovisioned():
         raw = agent.call(connector, inventory.folder(host), _request(inventory, host, job, 0))
         return _parse(inventory, host, raw)
     state = unanswered(HostError(host.name, agent.NOT_PROVISIONED))
@@ -48,7 +48,7 @@ def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSn
         job=job,
         probe=reachability.probe(inventory, host, seconds),
         # Checking readiness every second would flood the programs' logs.
-        ready=AwaitReady(checks={} if every else own_checks(inventory, host)),
+        ready=AwaitReady(checks={} if every else readiness_checks(inventory, host)),
         every=every,
     )
 
@@ -56,7 +56,9 @@ def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSn
 def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
     keys = ("id", "fault", "target", "text", "seconds_left", "stale")
     return raw | {
-        "processes": [asdict(process) for process in of_infos(raw["processes"], raw["starts"])],
+        "processes": [
+            asdict(process) for process in parse_processes(raw["processes"], raw["starts"])
+        ],
         "faults": [{key: one[key] for key in keys} | {"host": host.name} for one in raw["faults"]],
         "reaches": reachability.of_probe(inventory, raw["reaches"]),
     }

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from provision import system_programs
 from provision.agent.layout import ON_DISK
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
 from provision.host import server_commands
 from provision.host.exposure import exposed_script
@@ -45,7 +45,7 @@ DAMAGED = (
 def needed_programs(inventory: Inventory) -> list[str]:
     """Return the system programs that the cluster's hosts need."""
     names = [*system_programs.EVERY]
-    names += system_programs.FIREWALL if abilities(inventory).has_firewall else ()
+    names += system_programs.FIREWALL if capabilities(inventory).has_firewall else ()
     names += system_programs.USERS if inventory.redis_user != "root" else ()
     names += system_programs.DISKS if inventory.cluster.disk else ()
     if not inventory.cluster.counting or server_commands.named_server(inventory):

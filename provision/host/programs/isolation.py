@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 from provision.agent.programs import isolation
-from provision.connect.factory import abilities
+from provision.connect.factory import capabilities
 from provision.inventory.model import Host, Inventory
 
 
@@ -25,14 +25,14 @@ def for_commands(inventory: Inventory, host: Host) -> list[str]:
 
     It uses the controller's copy of the script, because the host's may be outdated.
     """
-    if not abilities(inventory).has_namespace:
+    if not capabilities(inventory).has_namespace:
         return []
     return [sys.executable, "-IS", isolation.__file__, *_settings(inventory, host), "--"]
 
 
 def _settings(inventory: Inventory, host: Host) -> list[str]:
     settings = []
-    if abilities(inventory).has_namespace:
+    if capabilities(inventory).has_namespace:
         settings += [f"name={host.name}", *(f"host={h.name}:{h.address}" for h in inventory.hosts)]
     if inventory.programs_of(host) and not _mentions(inventory, host, "/run/postgresql"):
         settings.append(f"sockets={inventory.folder(host)}/run/postgresql")

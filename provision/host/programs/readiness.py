@@ -17,7 +17,7 @@ from pathlib import Path
 
 from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.connect.contract import Connector
-from provision.connect.hosts import Hosts, divided
+from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import UserProgram
@@ -34,7 +34,7 @@ LOG_LINES = 8
 Reasons = dict[str, dict[str, str]]
 
 
-def own_checks(inventory: Inventory, host: Host) -> dict[str, str]:
+def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
     """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
     checks = {}
     for program in inventory.programs_of(host):
@@ -63,13 +63,13 @@ def wait(
 
     def ask(host: Host) -> dict[str, NotReady]:
         always = dict.fromkeys(program_names(inventory, host) if every else (), "")
-        if not (checks := always | own_checks(inventory, host)):
+        if not (checks := always | readiness_checks(inventory, host)):
             return {}
         left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
         return cluster.call(host, AwaitReady(checks=checks, seconds=left, steady=steady))
 
     while True:
-        answers, failed = divided(cluster.each(ask, waiting))
+        answers, failed = split_results(cluster.each(ask, waiting))
         errors |= failed
         waiting = [host for host in waiting if answers.get(host.name)]
         if watch.broken(answers, time.monotonic()) or not waiting or time.monotonic() >= deadline:

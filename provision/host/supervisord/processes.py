@@ -35,7 +35,7 @@ class SupervisedProcess:
     memory: int | None = None
 
 
-def of_infos(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
+def parse_processes(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
     """Build the process list from supervisord's process info, using its log to count restarts.
 
     Stopped extra workers are omitted.

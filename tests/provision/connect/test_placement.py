@@ -30,7 +30,7 @@ def data() -> Iterator[Path]:
 @pytest.fixture
 def place(data: Path, monkeypatch: pytest.MonkeyPatch) -> Place:
     """Places inventories on a machine without namespaces, for a user with accents in the home."""
-    monkeypatch.setattr(placement, "obstacle", lambda: "they are forbidden")
+    monkeypatch.setattr(placement, "namespace_problem", lambda: "they are forbidden")
     monkeypatch.setattr(placement, "_folders", lambda: [f"{data}/josé", str(data)])
 
     def place(name: str = "placed", connection: str = "auto", **tables: Any) -> Inventory:
@@ -60,7 +60,7 @@ def test_a_cluster_keeps_its_kind(
     # Given plain processes, on a machine that has got namespaces since
     (data / "old").mkdir()
     (data / "old" / placement.MARK).write_text("loopback\n")
-    monkeypatch.setattr(placement, "obstacle", lambda: "")
+    monkeypatch.setattr(placement, "namespace_problem", lambda: "")
     assert place("old").cluster.connection == "loopback"
     assert place("new").cluster.connection == "netns"
     with pytest.raises(UsageError, match="cluster old already uses plain processes"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from provision.host.supervisord.processes import SupervisedProcess, of_infos
+from provision.host.supervisord.processes import SupervisedProcess, parse_processes
 
 
 def said(*rows: tuple[str, str, int, str], group: str = "workers") -> list[dict[str, Any]]:
@@ -25,7 +25,7 @@ STATUS = said(
 
 
 def test_every_state() -> None:
-    assert of_infos(STATUS, []) == [
+    assert parse_processes(STATUS, []) == [
         SupervisedProcess("driver", "RUNNING", 7007, "0:00:12", 0, ""),
         SupervisedProcess("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
         SupervisedProcess("worker-0", "STARTING", None, "", 0, ""),
@@ -63,7 +63,7 @@ TWO = said(
 
 
 def restarts(infos: list[dict[str, Any]], log: str) -> dict[str, int]:
-    return {process.name: process.restarts for process in of_infos(infos, log.splitlines())}
+    return {process.name: process.restarts for process in parse_processes(infos, log.splitlines())}
 
 
 def test_restarts_are_the_starts_after_the_first() -> None:
@@ -98,4 +98,4 @@ def test_an_extra_worker_is_shown_while_it_is_needed() -> None:
 
 
 def test_no_supervisord_means_no_processes() -> None:
-    assert of_infos([], []) == []
+    assert parse_processes([], []) == []

@@ -27,7 +27,7 @@ def search_deltas(
     return deltas
 
 
-def lacking_deltas(
+def unretractable_splits(
     replicas: ReplicaSet, job: str, origin: str, seqs: list[int], archive: Archive
 ) -> list[int]:
     """Return the splits that this host cannot retract because their deltas are unavailable.

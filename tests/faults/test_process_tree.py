@@ -61,7 +61,7 @@ def all_beat(cluster: TestCluster) -> None:
     poll(lambda: all(beats(cluster).get(way, 0) > before.get(way, 0) for way in WAYS))
 
 
-def family(cluster: TestCluster) -> set[psutil.Process]:
+def process_tree(cluster: TestCluster) -> set[psutil.Process]:
     """Return the program's living processes, by their user: that needs no line of descent."""
     uid, found = (cluster.folder("h1") / "programs/node").stat().st_uid, set()
     for process in psutil.process_iter():
@@ -80,13 +80,13 @@ def lives(process: psutil.Process) -> bool:
 def running(cluster: TestCluster) -> set[psutil.Process]:
     poll(lambda: cluster.all_run("h1"))
     all_beat(cluster)
-    return family(cluster)
+    return process_tree(cluster)
 
 
 def assert_down(cluster: TestCluster) -> None:
     """A list of processes may miss the one that keeps forking, but its beats show it."""
     before = beats(cluster)
-    assert not family(cluster)
+    assert not process_tree(cluster)
     assert not cluster.programs("h1")
     assert beats(cluster) == before
 
@@ -156,7 +156,7 @@ def test_a_kill_lasts(cluster: TestCluster) -> None:
     api = faultline.Cluster(cluster.path)
     api.wait_ready()  # `status` fails during the program's first second
     (shown,) = api.status()["hosts"]["h1"]["processes"]
-    assert psutil.Process(shown["pid"]) in family(cluster)
+    assert psutil.Process(shown["pid"]) in process_tree(cluster)
     with api.kill(host="h1", for_="10m") as fault:
         assert fault["killed"] == [{"host": "h1", "target": "node", "pid": shown["pid"]}]
         # If another fault that keeps it down ends. Expect it to stay down
