@@ -76,7 +76,7 @@ def lines(judged: Judgement) -> list[str]:
     has_work = checkers.COUNTS.keys() <= judged["findings"].keys()
     work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
     texts = [f"{judged['run']}{seed}: {judged['verdict']}: {work}faults: {faults or 'none'}"]
-    texts += [f"  could not run {text}" for text in judged["failed"]]
+    texts += [f"  failed step: {text}" for text in judged["failed"]]
     if figures := judged["figures"]:
         texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
     if judged["verdict"] == UNKNOWN:

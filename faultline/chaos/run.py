@@ -53,7 +53,7 @@ class ChaosRun:
         problems = [f"{name}: {h['error']}" for name, h in status["hosts"].items() if h["error"]]
         problems += [f"{n}: {r['error']}" for n, r in status["replicas"].items() if r["error"]]
         problems += [
-            f"{name}: Cannot start the run because {program} is not ready ({why})."
+            f"{name}: Cannot start the run because {program} is not ready: {sentence(why)}"
             f" Run `fab logs --host {name} --process {program}` to see its log."
             for name, host in status["hosts"].items()
             for program, why in host["not_ready"].items()

@@ -23,6 +23,7 @@ from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.running import answers, as_dict, run, stored
 from faultline.experiments.theory import explanation
 from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, reasons
 from provision.reporting.result import Result as Outcome
 from provision.system_programs import is_linux
@@ -74,7 +75,7 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, A
         ".json."
     )
     lines = [*_summary(results[0]), files]
-    return Outcome(as_dict(results[0]), lines, " ".join(results[0].wrong))
+    return Outcome(as_dict(results[0]), lines, " ".join(map(sentence, results[0].wrong)))
 
 
 def _summary(result: Result) -> list[str]:
@@ -113,7 +114,7 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
     lines = ["\n  ".join(_summary(result)) for result in results]
     lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
     facts = Report(page=page, results=[as_dict(result) for result in results])
-    wrong = " ".join(reason for result in results for reason in result.wrong)
+    wrong = " ".join(sentence(reason) for result in results for reason in result.wrong)
     return Outcome(facts, lines, wrong, reasons(failed))
 
 
