@@ -8,6 +8,7 @@ from provision.host.programs.readiness import READY_SECONDS, Reasons, wait
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_not_ready
 from provision.reporting.result import Listener, Result, reasons
 
 
@@ -71,7 +72,7 @@ def _readiness(
 ) -> Result[Readiness]:
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     waiting = {
-        f"{host} {program}": f"not ready: {reason}"
+        f"{host} {program}": f"not ready: {format_not_ready(reason)}"
         for host, programs in not_ready.items()
         for program, reason in programs.items()
     }

@@ -117,7 +117,8 @@ def start_job(
             )
         data = recorded.ask(cluster, job.name, job.spec.created)
         workers = worker_figures.of_run(cluster, job.name, data)
-        for text in (*worker_figures.lines(workers), *summary_lines(job.spec, progress)):
+        worker_table = worker_figures.lines(workers, listener.out)
+        for text in (*worker_table, *summary_lines(job.spec, progress)):
             listener.say(text)
         results = cast(JobResult, {"complete": progress.complete, **figures(job.spec, progress)})
         answer |= {**results, "workers": workers, "repairs": drift.repairs(progress.outcomes)}

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TextIO
 from faultline.observe.status.gathering import Status, gather
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
-from provision.reporting.formats import sentence
+from provision.reporting.formats import format_not_ready, sentence
 from provision.reporting.result import Listener, Result
 
 if TYPE_CHECKING:
@@ -51,7 +51,8 @@ def problems(status: Status) -> list[str]:
             reason = host["error"] or "No processes are running. Run `fab provision`."
             found.append(f"{name}: {reason}")
         found += [
-            f"{name} {program} is not ready: {why}" for program, why in host["not_ready"].items()
+            f"{name} {program} is not ready: {format_not_ready(why)}"
+            for program, why in host["not_ready"].items()
         ]
     replicas = status["replicas"].items()
     found += [f"{name}: {one['error']}" for name, one in replicas if not one["reachable"]]

@@ -142,11 +142,13 @@ def unreachable_lines(answer: Repair, verb: str) -> list[str]:
 
 def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[str]:
     """Format a table that shows each replica before and after a repair."""
-    word = next((row["word"] for row in (*after.values(), *before.values()) if row["word"]), "")
-    rows = [[job, "replica", "splits", f'"{printable(word)}"' if word else "", "digest"]]
+    sides = (*after.values(), *before.values())
+    word = next((side["word"] for side in sides if side["word"] is not None), None)
+    label = "" if word is None else printable(word)
+    rows = [[job, "replica", "splits", f'"{label}"' if word else label, "digest"]]
     for moment, replicas in (("before" if after else "now", before), ("after", after)):
         for number, (name, row) in enumerate(sorted(replicas.items())):
-            is_known = word and row["count"] is not None and row["word"] in (word, None)
+            is_known = word is not None and row["count"] is not None and row["word"] in (word, None)
             figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
             rows.append(["" if number else moment, name, *figures, short_digest(row["digest"])])
     return columns(rows, "<<>><") if before or after else []
@@ -155,7 +157,7 @@ def _table(job: str, before: dict[str, Side], after: dict[str, Side]) -> list[st
 def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     """Format the result of a read repair."""
     names, seconds, lines = answer["jobs"], answer["seconds"], []
-    jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no job yet"
+    jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no jobs yet"
     for job, before in answer.get("before", {}).items():
         lines += _table(job, before, {} if check else answer["after"][job])
     did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"

@@ -16,6 +16,13 @@ SHOWN_WORD = 60
 EMPTY_WORD = "(empty word)"
 #: The maximum number of input patterns to list in a message.
 SHOWN_INPUTS = 10
+#: Display labels for the fixed `not_ready` values in JSON output.
+NOT_READY_LABELS = {
+    "does not run": "the process is not running",
+    "is paused": "the process is paused",
+    "has just started": "the process is still starting",
+    "is still unpacking": "still unpacking",
+}
 
 
 def format_inputs(globs: str) -> str:
@@ -77,6 +84,14 @@ def format_checkpoint(checkpoint: dict[str, Any]) -> str:
     """Format a checkpoint's duration and size."""
     took, fork = checkpoint["milliseconds"], checkpoint["fork_milliseconds"]
     return f"{took:,.0f} ms + fork {fork:.1f} ms, {format_size(checkpoint['bytes'])}"
+
+
+def format_not_ready(reason: str) -> str:
+    """Format the reason a program is not ready, keeping any details that follow it."""
+    for value, label in NOT_READY_LABELS.items():
+        if reason.startswith(value):
+            return label + reason.removeprefix(value)
+    return reason
 
 
 def short_digest(digest: str) -> str:

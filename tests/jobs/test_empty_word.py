@@ -11,6 +11,7 @@ from faultline.counts import each_replica
 from faultline.counts.verify import verdict_lines
 from faultline.counts.words import absence_lines
 from faultline.jobs.progress.word_table import window_table, word_table
+from faultline.replicas.read_repair import repair_lines
 
 WORDS = [("", 7), ("the", 3)]
 
@@ -41,3 +42,13 @@ def test_messages_label_the_empty_word() -> None:
         "differences": [["h1", "merged", "", 7, 6]],
     }
     assert "(empty word)" in verdict_lines(verdict, 1.0)[1]
+
+
+@pytest.mark.parametrize(("word", "shown"), [("", "7"), (None, "-")])
+def test_read_repair_tells_the_empty_word_from_no_word(word: str | None, shown: str) -> None:
+    answer: Any = dict.fromkeys(("seconds", "copied", "bytes", "missing", "compared"), 0)
+    answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
+    answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}
+    heading, row, *_ = repair_lines(answer, check=True)
+    assert ("(empty word)" in heading) == (word == "")
+    assert row.split()[3] == shown

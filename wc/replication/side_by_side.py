@@ -81,7 +81,8 @@ class SideBySide:
         if not status.applied:
             return 0
         with suppress(Unavailable, DeltaError):
-            self._word = self._word or self._frequent_word(store)
+            if self._word is None:  # the empty word is a valid sample
+                self._word = self._frequent_word(store)
             if self._word is None or status.lost:
                 return None
             if status.published == status.digest or not self._spec.has_deltas:

@@ -80,6 +80,14 @@ function showHelp(status) {
   help.replaceChildren(...reasons.flatMap(([name, host]) => [`${name}: ${host.error}`, make("br")]));
 }
 
+// Keep this in sync with format_wait() in faultline/jobs/state/job_state.py.
+function formatWait(step) {
+  if (step === "the end of the stream (now: fab end-stream)") {
+    return `waiting for the stream to end (run \`${program} end-stream\` to end it now)`;
+  }
+  return `waiting for ${step}`;
+}
+
 function showJob(job) {
   const line = element("job");
   if (job) {
@@ -90,7 +98,7 @@ function showJob(job) {
   } else {
     line.textContent = "no jobs yet";
   }
-  line.title = (job?.waits_for ?? []).map((reason) => `waiting for ${reason}`).join("\n");
+  line.title = (job?.waits_for ?? []).map(formatWait).join("\n");
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }

@@ -25,14 +25,16 @@ def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
         wiping = WipeRedis(user=request.inventory.redis_user)
         plan = FaultPlan("killed by SIGKILL and wiped", wiping)
         orders = {target: fault.order(target, plan, WIPE_SECONDS) for target in fault.targets}
-        lost = f"Wiping deletes all data, in memory and on disk. {_recovery_source(fault.targets)}."
+        recovery = _recovery_source(fault.targets)
         if request.dry_run:
             for target, order in orders.items():
-                fault.say(f"{target.label}: would be {order.text}. {lost}")
+                fault.say(f"{target.label}: would be {order.text}")
+            fault.say(recovery)
             return fault.result()
         if not yes:
             names = format_list(target.host.name for target in orders)
-            request.listener.confirm("wipe-redis", f"Wipe Redis on {names}? {lost}")
+            warning = f"This deletes all Redis data on {names}, in memory and on disk."
+            request.listener.confirm("wipe-redis", f"{warning}\n{recovery}\nWipe Redis on {names}?")
 
         def wipe(target: Target) -> int:
             pid, _ = fault.hosts.call(target.host, orders[target])
@@ -42,8 +44,9 @@ def wipe_redis(request: FaultCall, *, yes: bool) -> Result[Wiped]:
 
         for target, pid in fault.each(wipe, orders).items():
             fault.answer["wiped"].append(Hit(host=target.host.name, target=target.name, pid=pid))
-            text = f"process {pid} {orders[target].text}, restarted with its functions reloaded"
-            fault.say(f"{target.label}: {text}\n{lost}")
+            fault.say(f"{target.label}: process {pid} killed, all data deleted, restarted")
+        if fault.answer["wiped"]:
+            fault.say(recovery)
         return fault.result()
 
 
@@ -59,15 +62,16 @@ def _recovery_source(targets: list[Target]) -> str:
     peers = [host.name for host in inventory.replicas if host not in wiped]
     servers = [host.name for host in inventory.redis_hosts if host not in wiped]
     if servers and server_commands.is_raft(inventory):
-        return "The node will rejoin the Raft cluster and copy the data from the other nodes"
+        return "The node will rejoin the Raft cluster and copy the data from the other nodes."
     if servers and inventory.redis.replication == "wait":
-        return f"The data will be restored from the primary ({format_list(servers, 'or')})"
+        return f"The data will be restored from the primary ({format_list(servers, 'or')})."
     if peers and wiped <= set(inventory.replicas):
         return (
-            f"The data will be restored from {format_list(peers)}, and splits with no other copy"
-            " will be recounted. For a job with manual repair, run `fab read-repair`"
+            f"The data will be restored from {format_list(peers)}.\n"
+            "Any splits that have no other copy will be recounted.\n"
+            "If a job uses manual repair, run `fab read-repair` to restore its counts."
         )
     return (
         "No other replica has a copy, so everything will be recounted, provided that the input"
-        " files have not changed"
+        " files have not changed."
     )

@@ -43,10 +43,11 @@ def refusal(inventory: Inventory) -> str:
     if reason := stalls.refusal(inventory):
         return reason
     if len(inventory.hosts) < 2:
-        return (
-            "A cluster with only one host cannot be partitioned. Use --links h1:h1 to disconnect"
-            " its workers from its Redis."
-        )
+        name = inventory.hosts[0].name
+        reason = "A cluster with only one host cannot be partitioned."
+        if inventory.cluster.counting:
+            reason += f" Use --links {name}:{name} to disconnect its workers from its Redis."
+        return reason
     return ""
 
 

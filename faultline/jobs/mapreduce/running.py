@@ -173,7 +173,7 @@ def _report_and_record(
 ) -> None:
     """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
     data = recorded.ask(cluster, job.name, job.spec.created)
-    table = workers.lines(workers.of_run(cluster, job.name, data))
+    table = workers.lines(workers.of_run(cluster, job.name, data), listener.out)
     for line in (*table, *summary_lines(job.spec, progress)):
         listener.say(line)
     results = {"complete": progress.complete, **figures(job.spec, progress)}

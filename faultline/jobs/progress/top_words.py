@@ -28,4 +28,4 @@ def ask_top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *mor
 def table(words: list[tuple[str, int]]) -> Iterator[object]:
     from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - slow to import
 
-    yield word_table(words)
+    yield word_table(words) if words else "No words have been counted."

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import shutil
+import textwrap
 from collections.abc import Iterable, Sequence
 from statistics import median
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple, TextIO, TypedDict
 
 from faultline.runs.recorded import ANSWER_SECONDS, RunData
 from faultline.wc_client.hosts import HostError, JobHosts
@@ -13,6 +15,8 @@ from wc.core.records import Snapshot
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
+#: The fault column is not wrapped if that would make it narrower than this.
+MIN_FAULT_WIDTH = 16
 
 
 class Batch(NamedTuple):
@@ -100,8 +104,13 @@ def _median(values: Iterable[float]) -> float | None:
     return median([*values] or [0.0]) or None
 
 
-def lines(workers: Sequence[Worker]) -> list[str]:
-    """Format the worker table. Returns an empty list if there are no workers."""
+def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
+    """Format the worker table. Returns an empty list if there are no workers.
+
+    If ``out`` is a terminal, long fault descriptions wrap within their column.
+    """
+    if not workers:
+        return []
     rows = [
         (
             f"{worker['host']} {worker['name']}",
@@ -114,4 +123,9 @@ def lines(workers: Sequence[Worker]) -> list[str]:
         for worker in workers
     ]
     heading = ("worker", "splits", "throughput", "CPU", "memory", "fault")
-    return columns([heading, *rows], "<>>>><") if rows else []
+    table = columns([heading, *rows], "<>>>><")
+    start, width = table[0].index("fault"), shutil.get_terminal_size().columns
+    if not (out and out.isatty()) or width - start < MIN_FAULT_WIDTH:
+        return table
+    wrapper = textwrap.TextWrapper(width, subsequent_indent=" " * start, break_on_hyphens=False)
+    return [line for row in table for line in wrapper.wrap(row)]

@@ -16,7 +16,13 @@ from faultline.jobs.state.job_state import format_wait
 from faultline.observe.status import tables
 from faultline.observe.status.gathering import Status
 from faultline.wc_client.drift import repair_texts
-from provision.reporting.formats import columns, format_size, format_times, short_digest
+from provision.reporting.formats import (
+    columns,
+    format_not_ready,
+    format_size,
+    format_times,
+    short_digest,
+)
 from provision.reporting.output import with_program_name
 
 #: The maximum number of pending steps to show.
@@ -125,7 +131,10 @@ def _processes(status: Status) -> list[Text]:
             for p in processes
             if p["restarts"]
         ]
-        texts += [f"{p} not ready: {why}" for p, why in host.get("not_ready", {}).items()]
+        texts += [
+            f"{p} not ready: {format_not_ready(why)}"
+            for p, why in host.get("not_ready", {}).items()
+        ]
         if host["error"] or not (processes or host.get("idle")):
             reason = host["error"] or tables.NO_SUPERVISORD
             lines.append(_line(f"{name}: {reason}", "red"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from rich.console import Group, RenderableType
@@ -18,6 +19,7 @@ from provision.reporting.formats import (
     format_age,
     format_checkpoint,
     format_list,
+    format_not_ready,
     format_size,
     plural,
     short_digest,
@@ -44,7 +46,7 @@ def render(status: Status) -> RenderableType:
     if status["job"]:
         parts.append(_job(status["job"]))
         parts += map(_text, repair_texts(status["job"]["repairs"]))
-    parts += map(_text, workers.lines(status["workers"]))
+    parts += map(_text, workers.lines(status["workers"], sys.stdout))
     if status["faults"]:
         parts.append(_faults(status["faults"]))
     if any(not reached for row in status["reachability"].values() for reached in row.values()):
@@ -97,7 +99,7 @@ def _hosts(status: Status) -> Table:
             if process["detail"]:
                 state.append(f" {process['detail']}", style="dim")
             elif why := host["not_ready"].get(process["name"]):
-                state = _text(f"not ready: {why}", style="red")
+                state = _text(f"not ready: {format_not_ready(why)}", style="red")
             table.add_row(
                 *first, process["name"], state, process["uptime"], str(process["restarts"])
             )

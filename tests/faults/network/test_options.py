@@ -94,3 +94,13 @@ def test_chosen(inventory: Inventory) -> None:
     for names, shape in parts.items():
         hosts = affected_hosts(inventory, parse_partition(inventory, shape)[0])
         assert [host.name for host in hosts] == names.split()
+
+
+def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
+    document = {
+        "cluster": {"name": "options", "connection": "netns"},
+        "hosts": [{"name": "solo", "address": "198.18.0.1"}],
+    }
+    alone = write_inventory(tmp_path / "inventory.toml", document).inventory
+    with pytest.raises(UsageError, match="--links solo:solo"):
+        parse_partition(alone, PartitionOptions())

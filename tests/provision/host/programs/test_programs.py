@@ -63,7 +63,7 @@ def test_a_program_from_its_begin_to_its_end(tmp_path: Path, kind: str) -> None:
         cluster.fab("wait-ready")
         assert starts(cluster, "h2") == ["h2 of 198.18.0.1:7000"] * 2
         cluster.fab("pause", "--process", "node", "--host", "h1")
-        assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "paused"}
+        assert cluster.json("status", code=1)["hosts"]["h1"]["not_ready"] == {"node": "is paused"}
         cluster.fab("wait-ready", "--timeout", "0", code=1)
         cluster.fab("resume")
         cluster.fab("stop", "--all", "--for", "0.5")

@@ -1,0 +1,32 @@
+"""The tables that are printed when a job finishes."""
+
+import io
+from typing import Any
+
+import pytest
+
+from faultline.jobs.progress import top_words, workers
+from provision.reporting.output import print_text
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def test_long_faults_wrap_within_their_column(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    faults = ["set to crash once at between-commits", "stopped by SIGSTOP"]
+    worker: Any = dict.fromkeys(("splits", "speed", "cpu", "memory"))
+    worker |= {"host": "h1", "name": "worker-1", "faults": faults}
+    out = Terminal()
+    print_text("\n".join(workers.lines([worker], out)), out)
+    heading, *rows = out.getvalue().splitlines()
+    assert " ".join(row[heading.index("fault") :] for row in rows) == "; ".join(faults)
+    assert max(map(len, rows)) <= 80
+    assert len(workers.lines([worker], io.StringIO())) == 2
+
+
+def test_a_job_without_words_prints_no_table() -> None:
+    (message,) = top_words.table([])
+    assert "No words" in str(message)
