@@ -34,8 +34,11 @@ def orphans(inventory: Inventory, roster: Mapping[str, dict[str, Any]]) -> list[
     for name, entry in sorted(roster.items()):
         problems: list[str] = []
         place = {key: entry[key] for key in PLACE if key in entry and key in fields}
-        values = read_table("", place, fields, problems)
+        # An unset user or port is stored as "" or 0, which would fail validation.
+        explicit = {key: value for key, value in place.items() if value != fields[key].default}
+        values = read_table("", explicit, fields, problems)
         if name not in names and not problems:
-            place = {"ssh_address": values["address"]} | {key: values[key] for key in place}
+            place = {key: values[key] for key in place}
+            place["ssh_address"] = place.get("ssh_address") or values["address"]
             hosts.append(replace(inventory.hosts[0], **place))
     return hosts
