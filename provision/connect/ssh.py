@@ -161,7 +161,7 @@ class SshConnector(Connector):
             return (
                 f"The host key {fingerprint} is not in {path}. Verify the fingerprint by running"
                 " `ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub` on the host's console, then"
-                f" accept it: {accept}"
+                f" accept it with `{accept}`."
             )
         other = re.search(r"Offending .* in (.*)", message)
         remove = re.search(r"ssh-keygen .* -R .*", message)
@@ -169,8 +169,8 @@ class SshConnector(Connector):
             return (
                 f"The host key has CHANGED. The new key, {fingerprint}, does not match"
                 f" {other[1].strip()}. Either the host was reinstalled, or another machine is"
-                " impersonating it. If you know why the key changed, replace it:"
-                f" {remove[0].strip()}; {accept}"
+                " impersonating it. If you know why the key changed, replace it with"
+                f" `{remove[0].strip()}; {accept}`."
             )
         return f"The host key {fingerprint} was rejected: {message}"
 

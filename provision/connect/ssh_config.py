@@ -26,7 +26,7 @@ def options(host: Host) -> list[str]:
         "User": host.user,
         "ProxyCommand": host.proxy_command,
         "IdentityFile": host.identity_file,
-        "IdentitiesOnly": host.identity_file and "yes",
+        "IdentitiesOnly": "yes" if host.identity_file else "",
     }
     return [f"-o{key}={value}" for key, value in settings.items() if value]
 

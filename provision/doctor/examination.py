@@ -233,7 +233,7 @@ def _compiled_kernel() -> Iterator[Finding]:
 
 def _disk(available: str, folder: str) -> Iterator[Finding]:
     free = int(available)
-    text = f"{free / (1 << 30):.1f} GB free in {folder}"
+    text = f"{free / (1 << 30):.1f} GiB free in {folder}"
     fix = "Free up some space for Redis checkpoints and logs."
     yield _finding(free >= FREE_BYTES, "disk", text, text, fix, WARNING)
 

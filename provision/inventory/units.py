@@ -81,9 +81,8 @@ def one_of(*words: str) -> Quantity[str]:
 def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
     """Return a parser for integers in an inclusive range."""
     limits = f"of at least {minimum}" if maximum is None else f"between {minimum} and {maximum}"
-    return Quantity(
-        lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), f"an integer {limits}"
-    )
+    allowed = str(minimum) if minimum == maximum else f"an integer {limits}"
+    return Quantity(lambda text: int(_number(text, WHOLE, {"": 1}, minimum, maximum)), allowed)
 
 
 def number(minimum: float, maximum: float) -> Quantity[float]:

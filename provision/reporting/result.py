@@ -83,4 +83,9 @@ class Listener:
 
 def reasons(by_name: Mapping[str, object]) -> str:
     """Combine several errors into one message, such as "h1: Timed out. h2: Disk full."."""
-    return " ".join(f"{name}: {sentence(reason)}" for name, reason in by_name.items())
+    parts = []
+    for name, reason in by_name.items():
+        text = sentence(reason)
+        # Connection errors already start with "h1: " or "h1 (user@address port 22): ".
+        parts.append(text if text.startswith((f"{name}: ", f"{name} (")) else f"{name}: {text}")
+    return " ".join(parts)

@@ -99,7 +99,9 @@ def parser() -> argparse.ArgumentParser:
         ("compare", "Compare this replica with the expected counts, word by word."),
     ):
         sub = command(name, text)
-        sub.add_argument("--job", default="", help="Job name (default: the latest job).")
+        needs_name = name in ("activate", "end-stream", "files", "revise", "lacking", "dropped")
+        job_help = "Job name." if needs_name else "Job name (default: the latest job)."
+        sub.add_argument("--job", default="", help=job_help)
         if name in ("top", "compare", "snapshot"):
             sub.add_argument("--limit", type=int, default=10)
         if name == "recount":

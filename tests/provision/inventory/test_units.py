@@ -49,7 +49,7 @@ def test_shares_and_percentages(value: float) -> None:
     assert units.share().parse(f"{value / 100:.8f}") == pytest.approx(value / 100, abs=1e-6)
 
 
-@given(st.integers(), st.integers(0, 50), st.integers(50, 100))
+@given(st.integers(), st.integers(0, 50), st.integers(51, 100))
 def test_counts(number: int, least: int, most: int) -> None:
     """Expect a whole number inside its limits, and a message with them otherwise."""
     allowed = units.count(least, most)
@@ -60,6 +60,12 @@ def test_counts(number: int, least: int, most: int) -> None:
         allowed.option("--many", str(number))
     for fact in ("--many", f"'{number}'", f"integer between {least} and {most}"):
         assert fact in str(refused.value)
+
+
+def test_count_with_a_single_valid_value() -> None:
+    assert units.count(1, 1).option("--many", "1") == 1
+    with pytest.raises(UsageError, match="must be 1, got '2'"):
+        units.count(1, 1).option("--many", "2")
 
 
 @given(st.text())
