@@ -12,7 +12,7 @@ WHEEL = {} if sysconfig.get_config_var("Py_GIL_DISABLED") else {"py_limited_api"
 
 
 class BuildForAllPythons(build_ext):
-    """Use a file name that every Python version can import.
+    """Give the C extension a file name that every Python version can import.
 
     By default, Python 3.15 adds the platform to the name.
     """

@@ -1,6 +1,6 @@
 """Join two tab-separated inputs on their first field.
 
-A file belongs to the left side of the join if its name contains the `left` argument.
+Files whose names contain the string passed as `left` form the left side of the join.
 """
 
 import os

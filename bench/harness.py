@@ -90,10 +90,11 @@ def folder() -> Iterator[Path]:
 
 
 def ratios(values: Sequence[float], base: Sequence[float]) -> dict[str, float]:
-    """Return the median of ``values`` relative to ``base``, and the range of per-round ratios.
+    """Compare the timings in ``values`` with the baseline timings in ``base``.
 
-    Cases in the same round run under similar conditions, so their ratios vary less than their
-    absolute times.
+    Return the ratio of their medians, and the lowest and highest ratio in any one round. Cases in
+    the same round run under similar conditions, so their ratios vary less than their absolute
+    times.
     """
     pairs = [value / reference for value, reference in zip(values, base, strict=True)]
     return {

@@ -28,7 +28,10 @@ class GroupError(Exception):
 
 
 class Hierarchy(ABC):
-    """A tree of groups under `root`. `version` is the cgroup version, or 0 without cgroups."""
+    """A tree of process groups under the directory `root`.
+
+    `version` is the cgroup version, or 0 if cgroups are unavailable.
+    """
 
     version = 0
 
@@ -181,11 +184,11 @@ class Hierarchy(ABC):
 
 
 def period_us(percent: float) -> int:
-    """Return the shortest usable period for a limit, rounded up to a whole millisecond.
+    """Return the shortest usable scheduling period for a CPU limit, in microseconds.
 
-    A short period matters because a split may take only milliseconds, and work that fits within one
-    quota is never throttled. Limits of a full core or more cannot slow down a single thread, so
-    they use the default period.
+    The period is rounded up to a whole millisecond. It must be short because a split may take only
+    milliseconds, and work that fits within one period's quota is never throttled. Limits of a full
+    core or more cannot slow down a single thread, so they use the default period.
     """
     return PERIOD_US if percent >= 100 else max(TICK_US, MIN_QUOTA_US * math.ceil(100 / percent))
 

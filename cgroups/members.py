@@ -38,14 +38,14 @@ def members(group: Path) -> list[Process]:
 
 
 def cpu_ns(group: list[Process]) -> int:
-    """Return the total CPU time used by these processes and their exited children."""
+    """Return the total CPU time used by a group's processes and their exited children."""
     return sum(processes.cpu_ns(process.pid) + process.waited_ns for process in group)
 
 
 def resume(process: Process) -> None:
-    """Resume a process that we stopped, unless something else has also stopped it.
+    """Resume a process that we stopped, unless another program has also stopped it.
 
-    We can tell because the kernel keeps a second SIGSTOP pending until the process resumes.
+    A second SIGSTOP can be detected because the kernel keeps it pending until the process resumes.
     """
     is_stopped = processes.look(process.pid).state == "T"
     if not (is_stopped and processes.has_signal(process.pid, "ShdPnd", signal.SIGSTOP)):

@@ -98,7 +98,10 @@ def command_line(pid: int) -> list[str]:
 
 
 def has_signal(pid: int, mask: str, number: signal.Signals) -> bool:
-    """Return True if a signal is in the process's `mask`: ShdPnd (pending) or SigCgt (caught)."""
+    """Return True if signal `number` is set in one of a process's signal masks.
+
+    `mask` is "ShdPnd" for pending signals, or "SigCgt" for signals that have a handler.
+    """
     words = read(pid, "status").partition(f"\n{mask}:".encode())[2].split(maxsplit=1)
     return bool(words and int(words[0], 16) >> number - 1 & 1)
 

@@ -12,7 +12,10 @@ from cgroups.hierarchy import GroupError, Hierarchy
 
 
 class Signals(Hierarchy):
-    """A hierarchy of plain directories. Raises GroupError if another user owns the root."""
+    """A substitute for cgroups, built from plain directories and signals.
+
+    Raises GroupError if the top-level directory belongs to another user.
+    """
 
     def __init__(self, root: Path | None = None) -> None:
         own = f"/tmp/faultline-cpu-{os.geteuid()}"  # noqa: S108 - its owner is checked

@@ -104,7 +104,10 @@ def _guard(group: Path) -> None:
 
 
 def _slow(group: Path, guard: int) -> bool:
-    """Throttle the group. Return False once the limit is removed, or True if the guard dies."""
+    """Throttle the group until its limit is removed or the guard process dies.
+
+    Return True if the guard process died.
+    """
     # A previous loop may have been killed while the processes were stopped.
     stopped = {file_name(process): process for process in members(group)}
     try:

@@ -110,8 +110,8 @@ def can_limit(root: Path) -> bool:
     """Return True if CPU limits can be set in the v2 hierarchy mounted at `root`.
 
     A container with its own cgroup namespace sees its group as the root. Unlike the real root, that
-    group cannot have limited children while it contains processes, and those processes are not ours
-    to move.
+    group must contain no processes before limits can be set on its children. We do not move those
+    processes, because they do not belong to faultline.
     """
     try:
         controllers = (root / "cgroup.controllers").read_text().split()

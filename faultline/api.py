@@ -127,10 +127,10 @@ class Cluster(CoreCluster, StudyCommands):
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:
-        """Create this thread's sockets in a host's network for the duration of a `with` block.
+        """Switch this thread to a host's network for the duration of a `with` block.
 
-        The sockets remain usable after the block, from any thread. Threads and thread pools that
-        were started earlier are not affected, so use `clients` for libraries that rely on them.
+        Sockets created in the block remain usable afterwards, from any thread. Existing threads and
+        thread pools are not affected, so use `clients` if your library relies on them.
 
         Raises Error if the host is unknown or remote, if its namespace cannot be entered, or if an
         event loop is running in this thread.

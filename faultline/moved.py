@@ -34,7 +34,10 @@ else:
 
 
 class MovedModules:
-    """An importer that redirects old module names. Their parent packages are imported as empty."""
+    """An importer that redirects old module names to their new locations.
+
+    It creates empty placeholders for parent packages that no longer exist.
+    """
 
     def find_spec(self, name: str, *_: object, **__: object) -> ModuleSpec | None:
         is_package = name.startswith("faultline.") and any(o.startswith(f"{name}.") for o in MOVED)

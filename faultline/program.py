@@ -76,7 +76,10 @@ class Program(main.Fab):  # type: ignore[misc]
                 self.collection.add_task(own)
 
     def _parse_commands(self) -> None:
-        """Parse faultline commands. Of Fabric's options, only --help and -H may follow them."""
+        """Parse the faultline commands on the command line.
+
+        The only Fabric options allowed after a command name are --help and -H.
+        """
         help = next(argument for argument in self.core_args() if argument.name == "help")
         fabrics = ParserContext(args=[help, Argument("H")])
         self.parser = Parser(self.collection.to_contexts(), fabrics)
@@ -221,7 +224,7 @@ def install() -> None:
 def run() -> None:
     """Run the `faultline` program, which provides the `fab` commands from any directory.
 
-    In a source checkout, messages refer to it as `fab` unless it was invoked as `faultline`.
+    In a source checkout, messages call the program `fab` unless the user ran it as `faultline`.
     """
     is_installed = not IN_CHECKOUT or os.path.basename(sys.argv[0]) == "faultline"
     name = "faultline" if is_installed else "fab"

@@ -100,8 +100,8 @@ def cluster_lock(cluster: str) -> Iterator[None]:
     """Hold this machine's lock for a cluster. Raises ProvisionError if it is taken.
 
     The lock is an abstract socket, so it is released when the process exits and leaves no file
-    behind. A forked child of a killed run can hold the socket until it calls exec, so we retry for
-    ENDING_SECONDS.
+    behind. If an earlier run was killed just after forking, its child keeps the socket open until
+    it calls exec. We therefore retry for ENDING_SECONDS before giving up.
     """
     if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield

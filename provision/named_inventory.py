@@ -18,9 +18,11 @@ from provision.reporting.exit_codes import UsageError
 def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory:
     """Load the inventory at `path`, or the default inventory.
 
-    The default is the first of FAULTLINE_INVENTORY, ./inventory.toml and the inventory next to the
-    fabfile. If `reaches_hosts` is true, a non-root process also enters the user's namespaces when
-    that is necessary to reach the hosts. Raises UsageError or NoNamespaces.
+    To find the default, check FAULTLINE_INVENTORY, then ./inventory.toml, then the fabfile's
+    directory.
+
+    Set `reaches_hosts` if the command will connect to the hosts. A non-root process then enters the
+    user's namespaces if necessary. Raises UsageError or NoNamespaces.
     """
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"

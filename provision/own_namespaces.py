@@ -1,11 +1,12 @@
-"""Rootless mode: per-user namespaces in which an unprivileged user can create hosts as root.
+"""Rootless mode, which lets an unprivileged user create hosts.
 
-The namespaces share the machine's network and files, except that /run and /var/lib are private
-directories with symlinks to the original contents. This hides other users' clusters while keeping
-paths the same as for root. The hosts' files are stored in `folder()`.
+The user acts as root inside a private set of namespaces. These share the machine's network and
+files, except that /run and /var/lib are private directories with symlinks to the original contents.
+This hides other users' clusters and lets the hosts use the same paths as they would under root. The
+hosts' files are stored in `folder()`.
 
-A background process, the holder, keeps the namespaces alive, and each command joins them. The last
-command to exit stops the holder if no clusters remain.
+A background process, called the holder, keeps the namespaces alive so that each command can join
+them. If no clusters remain, the last command stops the holder as it exits.
 """
 
 from __future__ import annotations
@@ -205,7 +206,7 @@ def remedy() -> str:
 
 
 def forbidding_setting() -> str:
-    """Return a message about the sysctl that blocks user namespaces, or "" if none does."""
+    """Describe the sysctl that blocks user namespaces, or return "" if there is none."""
     for name, forbids, allows in SETTINGS:
         with suppress(OSError):
             if Path("/proc/sys", *name.split(".")).read_text().strip() == forbids:
@@ -217,7 +218,7 @@ def forbidding_setting() -> str:
 
 
 def _join(holder: int) -> None:
-    """Join the holder's namespaces and fork. Only the child returns."""
+    """Join the namespaces of the process `holder`, then fork. Only the child returns."""
     here = os.getcwd()
     libc = ctypes.CDLL(None, use_errno=True)
     names = ("user", "mnt", "pid_for_children")
@@ -243,7 +244,10 @@ def _wait(child: int) -> int:
 
 
 def _stop_holder_if_unused(own: Path, lock: int) -> None:
-    """Stop the holder and remove its files, unless a cluster or another command still needs it."""
+    """Stop the process that keeps the user's namespaces alive, and remove its files.
+
+    Do nothing if a cluster or another command is still using the namespaces.
+    """
     if (own / "lib/faultline").exists() or not _try_lock(lock):
         return
     with (own / "holder").open("a+") as file:

@@ -153,8 +153,9 @@ class _Provisioning:
     def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
         """Raise ProvisionError unless all hosts run the same Redis release.
 
-        A replica cannot load a snapshot from a newer primary and would retry forever. Redis is
-        first installed on any host that does not have it, and `facts` is updated in place.
+        The releases must match because a replica cannot load a snapshot from a newer primary, and
+        would retry forever. Before comparing them, this installs Redis wherever it is missing and
+        updates `facts` in place.
         """
 
         def install(host: Host) -> Facts:

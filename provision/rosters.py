@@ -1,8 +1,9 @@
 """The roster, a file on each host that lists every host in the cluster.
 
-It is used to find orphans: hosts that were removed from the inventory but not destroyed. It stores
-addresses but no proxy commands or keys, because data from a host must never control what runs on
-the controller. Orphans are reached using the settings of the first host in the inventory.
+The roster is used to find orphans: hosts that were removed from the inventory but not destroyed. It
+stores their addresses but not their SSH proxy commands or keys, because data from a host must never
+control what runs on the controller. To connect to an orphan, the controller borrows those settings
+from the first host in the inventory.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ def roster_file(hosts: Iterable[Host]) -> bytes:
 
 
 def orphans(inventory: Inventory, roster: Mapping[str, dict[str, Any]]) -> list[Host]:
-    """Return the hosts that are in the roster but not the inventory, skipping invalid entries."""
+    """Return the recorded cluster members that are no longer in the inventory.
+
+    Invalid entries in `roster` are skipped.
+    """
     names = {host.name for host in inventory.hosts}
     fields = NETNS_HOST if capabilities(inventory).is_local else SSH_HOST
     hosts = []

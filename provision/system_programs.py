@@ -114,8 +114,8 @@ def python_word(first: "Iterable[str]" = ()) -> str:
 def redis_word(last: "Iterable[str]" = ()) -> str:
     """Return a shell expression that finds version 7 or later of Redis or Valkey.
 
-    The system's servers are tried before the paths in `last`. If all of them are too old, it
-    expands to the last one found.
+    The system's servers are tried first, followed by the paths in `last`. If every server is too
+    old, the expression expands to the last server found.
     """
     paths = " ".join(
         ['"$(command -v redis-server)" "$(command -v valkey-server)"', *map(shlex.quote, last)]
@@ -134,7 +134,10 @@ def own_python(one_user: bool) -> "tuple[str, ...]":
 
 @lru_cache(maxsize=None)  # noqa: UP033
 def own_servers(one_user: bool) -> "tuple[str, ...]":
-    """Find Redis servers that hosts can run, on the user's PATH or next to this interpreter."""
+    """Find Redis servers on the user's PATH or next to this interpreter.
+
+    Servers that the hosts cannot execute are omitted.
+    """
     folders = [*os.get_exec_path(), os.path.join(sys.base_prefix, "bin")]
     folders = [f for f in dict.fromkeys(folders) if os.path.isabs(f) and f not in PATH.split(":")]
     names = ("redis-server", "valkey-server")
@@ -142,7 +145,10 @@ def own_servers(one_user: bool) -> "tuple[str, ...]":
 
 
 def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
-    """Return the paths that the cluster's users can execute. Home directories are often private."""
+    """Return the paths that the cluster's system users can execute.
+
+    These users often cannot access programs that are installed in a home directory.
+    """
     return tuple(
         path
         for path in paths

@@ -28,7 +28,7 @@ APPS = Path(__file__).resolve().parent.parent.parent / "apps"
 def pairs(app: str, path: str) -> Iterator[tuple[str, Any]]:
     """Run an app's map function on a file and yield the (key, value) pairs.
 
-    For the index app, values are wrapped in sets so that they can be merged.
+    For the `index` app, each value is wrapped in a set so that values can be merged.
     """
     function = runpy.run_path(str(APPS / f"{app}.py"))["map"]
     text = Path(path).read_text()

@@ -22,7 +22,10 @@ POLL_SECONDS = 0.2
 
 
 def work_left(replicas: Sequence[Replica], job: str) -> Iterator[str]:
-    """Yield a description of any pending work. Assumes that every replica is also an origin."""
+    """Yield a message for each compaction or checkpoint that has not finished yet.
+
+    This assumes that every host with a replica also runs a driver.
+    """
     origins = [replica.name for replica in replicas]
     try:
         for replica in replicas:

@@ -33,8 +33,9 @@ IDLE, CPU, VERIFY = "until idle", "of processor", "of verify"
 class Case:
     """A benchmark to run on one system.
 
-    ``size`` is the input size in bytes, and ``at`` is the case's position on the table's axis. If
-    ``unchecked`` is set, the result is not compared with those of other systems.
+    ``size`` is the input size in bytes. ``at`` is the value of the parameter being varied, such as
+    the number of hosts. If ``unchecked`` is set, the result is not compared with other systems'
+    results.
     """
 
     system: str
@@ -47,10 +48,10 @@ class Case:
 
 @dataclass
 class Row:
-    """The measurements for a case, with one list entry per run.
+    """The measurements for a benchmark case, with one list entry per run.
 
-    ``memory``, ``redis`` and ``disk`` are in bytes. The last two are totals across all hosts after
-    the run. ``more`` contains additional timings, keyed by name.
+    ``memory``, ``redis`` and ``disk`` are in bytes. ``redis`` and ``disk`` are measured after the
+    run and summed over all hosts. ``more`` contains additional timings, keyed by name.
     """
 
     system: str
@@ -72,10 +73,10 @@ class Row:
 
 @dataclass
 class Table:
-    """A group of results to compare.
+    """A group of benchmark results to compare.
 
-    Rows with the same input size, file count and axis position must have the same answer. If
-    ``base`` is set, times are also reported relative to that system.
+    Rows with the same input size, file count and ``at`` value must have the same answer. If
+    ``base`` names a system, times are also reported relative to that system.
     """
 
     title: str

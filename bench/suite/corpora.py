@@ -47,7 +47,10 @@ class InsufficientSpace(Exception):
 
 @dataclass(frozen=True)
 class Corpus:
-    """A directory of input files, with ``size`` bytes in total and ``distinct`` unique bytes."""
+    """A directory of input files for a benchmark.
+
+    ``size`` is their total size in bytes, and ``distinct`` is their size excluding repeated text.
+    """
 
     kind: str
     folder: Path
@@ -61,7 +64,7 @@ class Corpus:
 
     @property
     def listing(self) -> Path:
-        """A file that lists every input path, because they may not fit on a command line."""
+        """A file that lists the input paths, since there may be too many for a command line."""
         return self.folder / "files.list"
 
     def paths(self) -> list[Path]:
@@ -120,9 +123,10 @@ def corpus(
 
 
 def linked(text: Corpus, files: int, folder: Path) -> Corpus:
-    """Build a corpus in ``folder`` by hard-linking the files in ``text``, repeating as needed.
+    """Build a corpus in ``folder`` from hard links to the files of the corpus ``text``.
 
-    The new corpus uses no extra space on disk or in the page cache.
+    Files are linked more than once if necessary. The new corpus uses no extra space on disk or in
+    the page cache.
     """
     paths = [folder / f"{number:06}.txt" for number in range(files)]
     for path, target in zip(paths, itertools.cycle(text.paths())):
@@ -171,7 +175,7 @@ def _real(files: int, size: int, cache: Path, say: Callable[[str], None]) -> Ite
 
 
 def blocks(kind: str, words: int) -> Iterator[bytes]:
-    """Yield an endless stream of text blocks with a vocabulary of ``words`` words."""
+    """Yield blocks of generated text indefinitely. ``words`` is the vocabulary size."""
     return zipf_words(SEED, words) if kind == ZIPF else equal_words(words)
 
 

@@ -53,7 +53,10 @@ class NoText(Exception):
 
 @dataclass(frozen=True)
 class TextSource:
-    """A deduplicated text file, its size in bytes, and its source packages as name=version."""
+    """A file of deduplicated text, with its size in bytes and the packages it came from.
+
+    Each package is listed as `name=version`.
+    """
 
     path: Path
     size: int

@@ -37,9 +37,9 @@ COSTS: tuple[tuple[str, Callable[[Row], list[int] | list[float]]], ...] = (
 
 @dataclass(frozen=True)
 class Point:
-    """One point in a sweep, and the corpus it needs.
+    """One of the input sizes to benchmark.
 
-    The corpus has ``files`` files of ``size`` bytes each. ``words`` is the vocabulary size for
+    Its corpus has ``files`` files of ``size`` bytes each. ``words`` is the vocabulary size for
     generated text, or 0 to use real text.
     """
 
@@ -79,7 +79,7 @@ def _words(plan: Plan) -> list[Point]:
 
 
 def text(plan: Plan, point: Point) -> Corpus:
-    """Return the corpus for a point in a sweep.
+    """Return a corpus with the size and vocabulary that ``point`` specifies.
 
     Raises InsufficientSpace if the corpus does not fit on disk or in memory, or is too small for
     the requested vocabulary.

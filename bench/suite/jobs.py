@@ -82,9 +82,9 @@ class Jobs:
     def count(self, corpus: Corpus, *words: str, memory: bool = False) -> RunResult:
         """Time `fab start-job` on a corpus, passing ``words`` as extra arguments.
 
-        The result's ``seconds`` covers the whole command. Its ``more`` contains two timings
-        measured from job submission: until all counts were replicated and summed, and until every
-        replica had published them.
+        In the result, ``seconds`` is the duration of the whole command. The ``more`` field holds
+        two timings that start when the job is submitted. One ends when all counts are replicated
+        and summed, and the other when every replica has published them.
         """
         command = ["start-job", "--input", corpus.pattern, *words]
         return self._run(command, self._collect, memory=memory)
@@ -96,8 +96,8 @@ class Jobs:
     def count_until_idle(self, corpus: Corpus, *, verify: bool) -> RunResult:
         """Count a corpus and keep measuring memory and CPU time until the cluster is idle.
 
-        The result's ``more`` contains the total time until idle and the CPU time. If ``verify`` is
-        set, it also contains the time taken by `fab verify`.
+        The total elapsed time and the CPU time are stored in the result's ``more`` field. If
+        ``verify`` is set, the duration of `fab verify` is stored there too.
         """
 
         def collect(result: RunResult, out: str) -> None:
@@ -211,7 +211,8 @@ class Jobs:
 def _await_start(processes: list[psutil.Process]) -> None:
     """Wait until every process has gone idle at least once.
 
-    This is needed because `fab provision` returns while they are still importing modules.
+    `fab provision` returns while the processes are still importing modules, which would distort the
+    measurements.
     """
 
     def is_busy(process: psutil.Process) -> bool:

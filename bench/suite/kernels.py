@@ -38,7 +38,7 @@ def compiled(folder: Path) -> bool:
 
 
 def kernels(plan: Plan) -> list[tuple[str, str, Path]]:
-    """Return the title, module and checkout of each available kernel."""
+    """Return the title, module and checkout of each available word-counting kernel."""
     return [
         (f"{prefix}{title}", module, folder)
         for prefix, folder in plan.checkouts.items()
@@ -89,7 +89,7 @@ def tokenizing(plan: Plan, corpus: Corpus) -> list[Case]:
 
 
 def folding(plan: Plan, corpus: Corpus, entries: int) -> list[Case]:
-    """Return benchmarks that merge counts into a tally that already contains the same words."""
+    """Return benchmarks that merge counts into a table that already has the same words."""
     return [
         Case(
             title,
@@ -129,7 +129,11 @@ def _process(folder: Path, verb: str, kind: str, corpus: Corpus, tokenizer: str 
 
 
 def _wc(corpus: Corpus) -> RunResult:
-    """Time `wc -w`. Its total is slightly lower because it skips entirely unprintable words."""
+    """Time `wc -w` on a corpus.
+
+    It reports slightly fewer words than the other systems, because it skips words with no printable
+    characters.
+    """
     command = ["wc", "-w", str(corpus.paths()[0])]
     environment = {**os.environ, "LC_ALL": "C.UTF-8"}
     began = time.perf_counter()

@@ -43,7 +43,7 @@ class Plan:
 
     @property
     def checkouts(self) -> dict[str, Path]:
-        """The checkouts to compare, keyed by the name prefix used in their results."""
+        """The checkouts to compare, keyed by the prefix that labels each one's results."""
         return {"": REPOSITORY, **({BEFORE: self.before} if self.before else {})}
 
     def clusters(self, hosts: int) -> dict[str, Jobs]:

@@ -33,7 +33,10 @@ def draw(section: Section, path: Path) -> None:
 
 
 def _lines(axes: Axes, table: Table, systems: list[str]) -> None:
-    """Plot each system's median run time, with a dashed line for the time until it is idle."""
+    """Plot each system's median run time.
+
+    Where it was measured, the time until the cluster became idle is shown as a dashed line.
+    """
     for number, system in enumerate(systems):
         rows = [row for row in table.rows if row.system == system and row.seconds and not row.error]
         at, style = [row.at for row in rows], {"color": f"C{number}", "markersize": 4}

@@ -113,10 +113,10 @@ def _ratio(row: Row, table: Table) -> str:
 
 
 def summary(tables: Iterable[Table]) -> str:
-    """Format a table that compares faultline with the fastest other system on each workload.
+    """Format a table comparing faultline with its fastest competitor on each workload.
 
-    An older checkout gets a separate row. The peer that runs faultline's own kernel in a process
-    pool is excluded.
+    An older checkout of faultline is shown in a separate row. The process pool that runs
+    faultline's own C extension does not count as a competitor.
     """
     lines = []
     for table in tables:

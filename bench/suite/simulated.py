@@ -53,9 +53,9 @@ def make_stale(operations: list[Operation]) -> Operation:
 
 
 def _calls(length: int, clients: int, chance: random.Random) -> Iterator[tuple[float, Operation]]:
-    """Yield (effect time, operation) pairs for clients that send requests back to back.
+    """Simulate clients that send requests back to back, yielding (time, operation) pairs.
 
-    The caller fills in each operation's value.
+    The time is when the operation takes effect. The caller fills in each operation's value.
     """
     free = [(1.8e9, f"client-{number}") for number in range(clients)]
     for _ in range(length):

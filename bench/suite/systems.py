@@ -88,7 +88,7 @@ class RunResult:
 
 
 def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
-    """Return the requested peers that are installed, and a warning for each one that is not."""
+    """Return the requested systems that are installed, and warnings for the missing ones."""
     available, lines = {}, []
     for name in names:
         missing = ALL[name].missing()
@@ -107,7 +107,7 @@ def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
 
 
 def run(peer: Peer, corpus: Corpus, workers: int = 2, *, memory: bool = False) -> RunResult:
-    """Run a peer on a corpus. Failures are recorded in the result rather than raised."""
+    """Run a competing system on a corpus. Failures are recorded in the result, not raised."""
     command = [sys.executable, str(PEERS / f"{peer.script}.py"), "--workers", str(workers)]
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
     result, out = time_command([*command, f"@{corpus.listing}"], memory=memory, env=environment)

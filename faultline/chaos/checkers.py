@@ -69,7 +69,10 @@ def faults(history: Sequence[Operation]) -> list[Operation]:
 
 
 def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
-    """Decode the dots in a read's value, which stores a hexadecimal bitmap for each origin."""
+    """Return the splits that a client's read saw, as (host, split number) pairs.
+
+    ``value`` stores each host's split numbers as a hexadecimal bitmap.
+    """
     return {
         (origin, number)
         for origin, packed in value["dots"].items()
@@ -178,7 +181,7 @@ def unfinished(history: Sequence[Operation]) -> Check:
 
 
 def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
-    """Collect the problems reported by the per-host operations of the given kind."""
+    """Collect the problems that one kind of host check, such as "ready", recorded."""
     looks = [operation for operation in history if operation.kind == kind]
     return Check(
         [text for look in looks if look.result == OK for text in look.value],
@@ -188,7 +191,10 @@ def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
 
 
 class NamedChecker(NamedTuple):
-    """A checker, the unit of its comparisons, and the label shown to users."""
+    """A checker and the label shown to users.
+
+    ``unit`` names what the checker examines, such as "read" or "job".
+    """
 
     checker: Checker
     unit: str
@@ -256,8 +262,8 @@ def _as_fault(fault: Operation) -> Fault:
 def judge(history: Sequence[Operation]) -> dict[str, Any]:
     """Run all applicable checkers and return the verdict as a JSON-compatible dictionary.
 
-    It has three extra keys, each indexed by checker name: "findings" lists the violations, "seen"
-    counts the comparisons, and "unseen" lists anything that could not be compared.
+    Three extra keys give details for each checker: "findings" lists the violations, "seen" counts
+    the comparisons, and "unseen" lists anything that could not be compared.
 
     A run is only valid if every checker made at least one comparison and skipped none. It is
     inconclusive if none of the planned faults took effect, or if no read succeeded after the last

@@ -53,10 +53,10 @@ def chaos(
     inputs: TextOption,
     no_shrink: bool,
 ) -> Result[Judgements]:
-    """Perform ``times`` chaos runs.
+    """Run a chaos test. ``times`` is the number of runs.
 
-    Unless ``schedule`` or ``replay`` provides a scenario, each run generates one at random, using
-    consecutive seeds starting at ``first``.
+    Unless ``schedule`` or ``replay`` provides a scenario, each run generates one at random. The
+    runs use consecutive seeds, starting at ``first``.
     """
     kinds = scenario.faults_of(inventory)
     for kind, why in (refusals := scenario.refusals(inventory)).items():

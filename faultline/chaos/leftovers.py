@@ -30,7 +30,7 @@ def even_if_failed(command: Callable[[], A]) -> A:
 
 
 def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
-    """Return the hosts that provisioning would change, with a warning for each."""
+    """Return the hosts that `fab provision` would change, and warn about each one."""
     hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
     changed = {name for name, state in hosts.items() if state["changed"]}
     for name in sorted(changed):
@@ -100,7 +100,7 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
 
 
 def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
-    """Delete all jobs that a run started, directly or indirectly. Warn about any that remain."""
+    """Delete all jobs that belong to a chaos run, and warn if any cannot be deleted."""
     try:
         names = [job["name"] for job in even_if_failed(cluster.jobs)["jobs"]]
     except Error as error:

@@ -1,4 +1,4 @@
-"""The nemesis runs the steps of a scenario, and records whether each took effect."""
+"""Run the steps of a chaos scenario, and record whether each one took effect."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ from provision.inventory.model import Inventory
 
 
 class _Armed(NamedTuple):
-    """A fault that may fire later. Its operation is recorded when ``record`` is closed."""
+    """A fault that has been set up to trigger later, such as a worker crash.
+
+    Closing ``record`` records the fault's outcome in the history.
+    """
 
     kind: Kind
     targets: set[tuple[str, str]]
@@ -35,7 +38,7 @@ class _Armed(NamedTuple):
 class Nemesis:
     """Injects a scenario's faults.
 
-    ``over`` is set when the run finishes, and ``show`` displays progress.
+    The ``over`` event is set when the run finishes. The ``show`` callback displays progress.
     """
 
     cluster: CoreCluster
@@ -64,7 +67,10 @@ class Nemesis:
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
 
     def finish(self) -> None:
-        """Record which armed faults fired. Call this after all faults have been healed."""
+        """Record which delayed faults, such as worker crashes, were actually triggered.
+
+        Call this after all faults have been healed.
+        """
         firings = {kind: self._firings(kind) for kind in {armed.kind for armed in self._armed}}
         for kind, targets, earlier, operation, record in reversed(self._armed):
             now = firings[kind]
@@ -84,7 +90,7 @@ class Nemesis:
             record.close()
 
     def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
-        """Return the recorded firings of this kind of fault on each reachable host."""
+        """Return each reachable host's records of this kind of fault being triggered."""
         if not (firings := kind.firings):
             return {}
         with Hosts(self.inventory) as hosts:

@@ -1,4 +1,4 @@
-"""Run a workload while the nemesis injects faults and clients read the replicas.
+"""Run a workload while faults are injected and clients read the replicas.
 
 Afterwards, heal all faults, wait for the jobs to finish and verify their results.
 """
@@ -103,7 +103,7 @@ class ChaosRun:
     # The clients.
 
     def _read(self, host: Host, work: Work) -> None:
-        """Poll a host's replica for the latest job until the run is over."""
+        """Keep reading the latest job's counts from a host's replica until the run ends."""
         with JobHosts(self._inventory) as cluster:
             while not self._over.wait(READ_SECONDS):
                 for job in work.latest:

@@ -84,13 +84,16 @@ def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
 
 
 def refusals(inventory: Inventory) -> dict[str, str]:
-    """Map the `--faults` name of each unavailable fault to the reason it is unavailable."""
+    """Return the reason each unavailable fault cannot be used, keyed by `--faults` name."""
     drawn = (kind for kind in KINDS.values() if kind.drawn_as)
     return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
 
 
 def _command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
-    """Generate a random command for a fault. Generic process faults target the user's programs."""
+    """Generate a random command line for a kind of fault.
+
+    Faults that work on any process, such as `kill`, are aimed at the user's programs.
+    """
     words = [kind.name, kind.draw(rng, inventory) if kind.draw else kind.options]
     if kind.program == ANY:
         own = [(program.name, host) for program in inventory.programs for host in program.hosts]
@@ -117,8 +120,9 @@ def draw(
 ) -> Scenario:
     """Generate a random scenario. The same arguments always produce the same scenario.
 
-    Faults start in batches of ``intensity``, on average ``interval`` seconds apart. Raises
-    UsageError if none of the faults can fire under the given workload.
+    Faults start in batches. ``intensity`` is the batch size, and ``interval`` is the average number
+    of seconds between batches. Raises UsageError if none of the faults can take effect under the
+    given workload.
     """
     rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - not used for security
     by_name = faults_of(inventory)

@@ -30,9 +30,10 @@ Show = Callable[[str], None]
 
 @contextmanager
 def trials(inventory: Inventory, listener: Listener, inputs: str | None = None) -> Iterator[Runner]:
-    """Yield a runner whose jobs count ``inputs``, or generated text by default.
+    """Yield a runner for chaos scenarios.
 
-    Old runs are not pruned while the runner is in use.
+    Its jobs count the files that match ``inputs``, or generated text by default. Old runs are not
+    pruned while the runner is in use.
     """
     runs = RunFolders(inventory.runs.folder)
     with (

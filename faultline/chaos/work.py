@@ -80,7 +80,7 @@ class Work:
         return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
 
     def prepare(self) -> str:
-        """Start the slow job and return its name once it has counted a split.
+        """Start the "slow-job" workload, and return the job name once a split is counted.
 
         For other workloads, do nothing and return "".
         """
@@ -104,10 +104,10 @@ class Work:
             work[self._workload](seconds)
 
     def _begin(self, command: Callable[..., object], **options: Any) -> str:
-        """Start a job, point the clients at it and return its name.
+        """Start a job, tell the clients to read it, and return its name.
 
-        The map-reduce command blocks until its job is finished, so in that case the clients start
-        reading first.
+        For a map-reduce job, the clients are told first, because `map-reduce` blocks until the job
+        has finished.
         """
         name = f"{self._name}-{len(self.jobs) + 1}"
         if self._workload == "map-reduce":
@@ -149,7 +149,10 @@ class Work:
                     self._follow(job, until - self._history.now(), "--update")
 
     def _mix(self, seconds: float) -> None:
-        """Start a job with random files and options, and update an earlier job, without waiting."""
+        """Start a job with random files and options, and update an earlier job.
+
+        This does not wait for either job to finish.
+        """
         rng, folder = self._rng, self._folder(len(self.jobs) + 1)
         text.add_random(folder, rng, rng.randint(3, 25))
         self._start(

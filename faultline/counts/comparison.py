@@ -135,9 +135,10 @@ def verify(
 
 
 def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
-    """Return an explanation if input files may have been replaced, or an empty string.
+    """Return a warning if input files may have been replaced since the job ran, or "".
 
-    When every replica disagrees with the recount, the input may be at fault rather than the counts.
+    A replaced file would make every replica disagree with the recount, even if the job counted
+    correctly.
     """
     try:
         paths = revisions.maybe_replaced(cluster, spec)
@@ -220,8 +221,8 @@ def _recount_job(
 ) -> _Recount:
     """Recount a job's input. Raises HostError.
 
-    Local hosts share the same files and cores, so the first host does the whole recount. Each extra
-    process would hold another copy of most words in memory.
+    Local hosts share the same files and cores, so the first host does the whole recount. Using more
+    hosts would waste memory, because each would hold its own copy of most words.
     """
     if cluster.inventory.cluster.connection in LOCAL:
         table = files.enter_context(host_file(cluster, hosts[0], "recount"))
@@ -278,7 +279,10 @@ def _run_recount(
 def _compare_table(
     cluster: JobHosts, spec: JobSpec, table: bytes | HostFile, limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
-    """Compare each replica with a word table, falling back to JSON for older hosts."""
+    """Compare each replica with the expected counts in ``table``.
+
+    Hosts that run an older version of faultline are sent the counts as JSON instead.
+    """
     compared = _run_compare(cluster, spec, table, ["--limit", str(limit), "--table"], hosts)
     outdated = {name for name, e in compared.items() if isinstance(e, HostError) and e.is_outdated}
     if earlier := [host for host in hosts if host.name in outdated]:
@@ -291,11 +295,15 @@ def _compare_table(
 def compare(
     cluster: JobHosts, spec: JobSpec, expected: Counter[str], limit: int, hosts: Sequence[Host]
 ) -> dict[str, Answer | HostError]:
-    """Compare each replica's counts with ``expected``.
+    """Compare each replica's counts with ``expected``, and return a result per replica.
 
-    In each replica's result, "merged" and "published" are the numbers of words compared, and
-    "different" is the number of mismatches. "merged" is None if the job has no deltas.
-    "differences" lists up to ``limit`` mismatches.
+    Each result has these keys:
+
+    - "merged": the number of words compared with the sum of the per-split counts, or None if the
+      job does not store counts per split.
+    - "published": the number of words compared with the published totals.
+    - "different": the number of mismatches.
+    - "differences": a list of up to ``limit`` mismatches.
     """
     content = json.dumps(expected).encode()
     return _run_compare(cluster, spec, content, ["--limit", str(limit)], hosts)

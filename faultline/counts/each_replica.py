@@ -12,7 +12,7 @@ from provision.reporting.formats import columns, printable
 
 
 def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
-    """Return the words that are among the most frequent on any of these replicas."""
+    """Return the union of the most frequent words on each of the given hosts."""
     words = ("top", "--job", job, "--limit", str(limit))
     highest: Counter[str] = Counter()
     for answer in cluster.on_all(lambda host: cluster.ask(host, *words), hosts).values():
@@ -24,7 +24,11 @@ def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[
 def count(
     cluster: JobHosts, job: str, words: Sequence[str], hosts: Sequence[Host]
 ) -> dict[str, Answer]:
-    """Look up words on each replica. Each result has either "applied" and "words", or "error"."""
+    """Look up the counts of the given words on each replica.
+
+    Each replica's result has the keys "applied" and "words", or the key "error" if the lookup
+    failed.
+    """
     text = json.dumps(words)
     answers = cluster.on_all(lambda h: cluster.ask(h, "count", "--job", job, stdin=text), hosts)
     return {

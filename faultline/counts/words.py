@@ -18,10 +18,11 @@ from wc.core.records import Words
 
 
 class Counts(Words):
-    """Word counts from one replica, plus the job's overall state (see jobs/state/job_state.py).
+    """Word counts from one replica, plus the job's overall state.
 
-    If several replicas were queried, ``replicas`` maps each name to {"applied", "words"} or
-    {"error"}.
+    The state is described in jobs/state/job_state.py. If several replicas were queried,
+    ``replicas`` maps each replica's name to its result. A result has the keys "applied" and
+    "words", or the key "error" if the query failed.
     """
 
     state: str

@@ -107,10 +107,11 @@ class Collector:
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
 
     def _figures(self, status: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
-        """Compute a chart point from the status, record it and return it.
+        """Compute, store and return the next data point for the dashboard's charts.
 
         - "at", "job": the time and the job name.
-        - "applied", "missing": the number of splits that each reachable replica has or is missing.
+        - "applied", "missing": how many splits each reachable replica has applied, and how many it
+          is missing.
         - "rate": splits per second, or None.
         - "p50", "p99": latency over the last second in milliseconds, or None.
         """

@@ -85,10 +85,11 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
 
 
 def marked(typed: list[str], contexts: Iterable[ParserContext]) -> list[str]:
-    """Escape option values that Invoke would misread. ``typed`` starts at the first command.
+    """Escape option values that Invoke would misread.
 
-    Otherwise, Invoke would treat the value in `--word=--json` as an option, and the value in
-    `--word --` as the end of the options.
+    Without escaping, Invoke would treat the value in `--word=--json` as an option, and the value in
+    `--word --` as the end of the options. ``typed`` holds the command-line arguments, starting with
+    the first command name.
     """
     flags = [item for context in contexts for item in context.flags.items()]
     with_value = {name for name, argument in flags if argument.takes_value}

@@ -68,8 +68,8 @@ def reply(name: str, inventory: str | None, options: Options, timeout: float | N
 def _await_end(connection: socket.socket) -> None:
     """Wait until all of a command's processes have closed the connection.
 
-    Without root, a command has three processes, and the last to exit may remove the user's
-    namespaces.
+    For a non-root user, a command runs as three processes. The last one to exit may still have to
+    remove the user's namespaces.
     """
     with suppress(ConnectionError):
         while connection.recv(8):

@@ -40,7 +40,7 @@ def main(control: int, commands: Mapping[str, Command]) -> None:
 
 
 def _clients(control: socket.socket) -> Iterator[socket.socket]:
-    """Yield the connections sent by the calling program until it exits."""
+    """Yield connections received on the control socket until the calling program exits."""
     others = iter(OPERATIONS)
     while files := socket.recv_fds(control, 1, 1)[1]:
         os.set_inheritable(files[0], False)  # the client waits until every copy is closed

@@ -155,7 +155,10 @@ class Runner(fabric.Remote):  # type: ignore[misc]
 
 
 def _runner(context: Any, **options: Any) -> Any:
-    """Choose the runner for a connection, since plain Fabric connections may share our config."""
+    """Return our runner for a faultline connection, or Fabric's runner for any other.
+
+    Both are needed because plain Fabric connections may share our configuration.
+    """
     return (Runner if isinstance(context, Connection) else fabric.Remote)(context, **options)
 
 

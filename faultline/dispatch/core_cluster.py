@@ -1,4 +1,7 @@
-"""Call commands from Python, using a separate process for any that are unsafe to run inline."""
+"""Call commands from Python.
+
+Commands that are unsafe to run in the caller's process are run in a separate one.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +87,8 @@ def _answer(name: str, reply: Reply, codes: Sequence[int]) -> dict[str, Any]:
 def _changes_user(path: str | None) -> bool:
     """Return True if commands need to switch users, which would affect every thread.
 
-    They may switch to root inside the user's namespaces, or to the owner of the runs directory.
+    A command may need to become root inside the user's namespaces, or to run as the owner of the
+    `runs` directory.
     """
     try:
         inventory = open_inventory(path, reaches_hosts=False)

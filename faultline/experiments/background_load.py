@@ -52,10 +52,11 @@ class _Reading(NamedTuple):
 
 @cache
 def mark_this_process() -> tuple[int, Path]:
-    """Mark this process and its future children, and return the marker and a path to /proc.
+    """Mark this process and its future children as part of the experiment.
 
-    The path still shows the whole machine after this process enters a user namespace. Call this
-    function before entering one, and before starting any daemons.
+    Return the marker and a path to /proc. That path lists all of the machine's processes, even
+    after this process enters a user namespace. Call this function before entering a namespace or
+    starting any daemons.
     """
     _, most = resource.getrlimit(RLIMIT_LOCKS)
     mark = 2**30 + secrets.randbelow(2**30) if most == resource.RLIM_INFINITY else most // 2
@@ -82,10 +83,10 @@ class Meter:
         return self._switched(on=True)
 
     def paused(self) -> AbstractContextManager[None]:
-        """Exclude untimed work, such as setup, from the measurement.
+        """Exclude untimed work, such as setup, from the measurement of background load.
 
-        Including it could average out a burst of load, or report a burst that did not affect the
-        result.
+        Otherwise, a quiet setup could hide a burst of load during the timed work, and a burst
+        during setup would be reported even though it did not affect the result.
         """
         return self._switched(on=False)
 
@@ -164,8 +165,9 @@ def _read() -> _Reading:
 def _ours(processes: Processes, marked: set[int]) -> set[int]:
     """Return the PIDs that belong to the experiment.
 
-    Descendants of marked processes are included because `runuser` clears the marker. Kernel threads
-    are included because they do our disk and network I/O.
+    Its processes are identified by a marker (see `mark_this_process`). Their descendants are
+    included too, because `runuser` clears the marker. Kernel threads are included because they do
+    our disk and network I/O.
     """
     roots = marked | {pid for pid, one in processes.items() if one.is_kernel}
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
@@ -179,7 +181,10 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
 
 
 def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
-    """Return the ticks used between two readings, as {pid: (process, its exited children)}."""
+    """Return the CPU time that each process used between two readings, in clock ticks.
+
+    Each PID maps to a pair: the process's own time, and the time of its children that have exited.
+    """
     lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
     earlier = {pid: before[pid].waited_ns for pid in lasting}
     # Exclude time used before the first reading, which is also charged to the parent on exit.

@@ -82,10 +82,10 @@ class Bed:
     # Input files.
 
     def text(self, megabytes: float, sizes: Sequence[float] = (1,) * 16) -> str:
-        """Return a glob for text files with the given relative sizes, generating them if needed.
+        """Generate text files if necessary, and return a glob that matches them.
 
-        The total size is multiplied by ``scale``, which grows if a job finishes before a fault can
-        affect it.
+        ``sizes`` gives their relative sizes, and their total size is ``megabytes`` times ``scale``.
+        The experiment increases ``scale`` if a job finishes before a fault can affect it.
         """
         megabytes *= self.scale
         self.tell(f"{megabytes:,g} MB of text in {plural(len(sizes), 'file')}")
@@ -101,17 +101,18 @@ class Bed:
     def long_text(self) -> str:
         """Return a glob for input that keeps slow workers busy for several seconds.
 
-        It uses many small files instead of a large amount of text, which would also slow down
-        `verify`.
+        The input is slow to count because it consists of many small files. Using more text instead
+        would also slow down `fab verify`.
         """
         return self.text(self.pick(120, 240), (1,) * int(self.pick(800, 1600)))
 
     # The cluster.
 
     def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: dict[str, Any]) -> None:
-        """Provision a cluster with the given inventory tables, or reuse it if nothing changed.
+        """Provision a cluster with the given inventory settings.
 
-        If ``slow`` is true, each worker is limited to SLOW percent of a core.
+        The current cluster is reused if its settings are the same. If ``slow`` is true, each worker
+        is limited to SLOW percent of a core.
         """
         settings = {"slow": slow, "hosts": hosts, **tables}
         workers = {

@@ -47,7 +47,10 @@ class Report(TypedDict):
 
 @dataclass(frozen=True)
 class Plan:
-    """Options for an experiment. Each arm runs ``runs`` times, in an order set by ``seed``."""
+    """Options for running an experiment.
+
+    ``runs`` is the number of times to measure each variant, and ``seed`` determines the order.
+    """
 
     folder: Path
     quick: bool

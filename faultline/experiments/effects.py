@@ -1,7 +1,7 @@
-"""Use a run's recorded events to check that each fault was injected while there was work left.
+"""Check from a run's recorded events that each fault came in time to affect the job.
 
 Workers share their queues, so they are all busy as long as there are more splits than workers. A
-fault that hits a worker during that time must have affected the job.
+fault injected into a worker during that time must have affected the job.
 """
 
 from __future__ import annotations
@@ -53,7 +53,10 @@ def effect(fault: Fault, run: Run, workers: int) -> str:
 
 
 def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
-    """Return how many inputs were left when the fault hit its target, or 0 if the run was over."""
+    """Return how many inputs were still uncounted when a fault was injected.
+
+    Return 0 if the run had already finished.
+    """
     name = target.get("id", kind.id(target["target"], ""))
     return max(
         (

@@ -26,10 +26,11 @@ WORDS_COUNTED = "counted words"
 
 
 class Expected(TypedDict):
-    """The prediction for one arm of an experiment.
+    """The prediction for one arm (variant) of an experiment.
 
-    The bounds apply either to the arm's ratio to its baseline ("ratio") or to the measured value
-    ("figure"). The kinds "higher" and "lower" predict only a direction.
+    A "ratio" prediction gives bounds for the ratio between the arm and its baseline. A "figure"
+    prediction gives bounds for the measured value itself. "higher" and "lower" predict only a
+    direction.
     """
 
     kind: Literal["ratio", "figure", "higher", "lower"]
@@ -94,7 +95,7 @@ class Result:
 
     @property
     def disturbed(self) -> list[tuple[int, str]]:
-        """The (round, arm) pairs of the runs that had too much background load."""
+        """The runs that had too much background load, as (round, variant label) pairs."""
         return [
             (number, label)
             for label, shares in self.others.items()
@@ -116,11 +117,11 @@ class Result:
         return UNITS.get(self.unit, self.unit)
 
     def arm_name(self, label: str) -> str:
-        """Return an arm's label as it is displayed in reports."""
+        """Return the name that reports use for a variant of the experiment."""
         return arm_name(self.name, label)
 
     def counts(self, label: str) -> bool:
-        """Return whether all of an arm's runs are valid."""
+        """Return whether every run of the variant called ``label`` is valid."""
         return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
 
     @classmethod
@@ -140,9 +141,9 @@ class Interval(NamedTuple):
 def interval(values: Sequence[float]) -> Interval:
     """Return a confidence interval for the median, with its exact confidence level.
 
-    The level comes from the sign test, so it holds for any distribution. The bounds are two of the
-    values, chosen to give the narrowest interval that reaches CONFIDENCE. If no interval does, the
-    full range is used.
+    The level comes from the sign test, so it holds for any distribution. The bounds are chosen from
+    ``values`` to give the narrowest interval with a level of at least CONFIDENCE. If there is no
+    such interval, the minimum and maximum are used.
     """
     ordered, number = sorted(values), len(values)
 
@@ -154,7 +155,10 @@ def interval(values: Sequence[float]) -> Interval:
 
 
 class Comparison(NamedTuple):
-    """The ratio between an arm and its baseline. ``found`` is the answer for this arm."""
+    """The ratio between one variant of an experiment and its baseline.
+
+    ``found`` answers the experiment's question for this variant: "yes", "no" or "not clear".
+    """
 
     label: str
     base: str
@@ -164,10 +168,11 @@ class Comparison(NamedTuple):
 
 
 def compare(result: Result) -> list[Comparison]:
-    """Compare each arm with its baseline.
+    """Compare each arm (variant) of an experiment with its baseline.
 
-    Runs are paired by round, because background load tends to affect both alike. Arms with an
-    invalid run are skipped, and the list is empty if the machine was too busy.
+    Each run is paired with the baseline run from the same round, because both tend to see similar
+    background load. Arms with an invalid run are skipped. Return an empty list if the machine was
+    too busy.
     """
     if result.is_withheld:
         return []
@@ -183,7 +188,10 @@ def compare(result: Result) -> list[Comparison]:
 
 
 def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "not clear"]:
-    """Decide whether a ratio clearly differs from 1 in the direction given by ``yes``."""
+    """Decide whether a ratio is clearly above or below 1.
+
+    ``yes`` is the direction to test for, either "higher" or "lower".
+    """
     low, high = limits.low, limits.high
     if yes == "lower":
         ratio, low, high = (1 / value if value else inf for value in (ratio, high, low))
@@ -195,7 +203,7 @@ def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "n
 
 
 def answer(result: Result) -> str:
-    """Summarize the conclusion, each arm's median, and whether the counts were correct."""
+    """Summarize the conclusion, each variant's median, and whether the counts were correct."""
     if not result.done:
         return "Nothing has been measured yet."
     parts = [f"Completed {plural(result.done, 'run')} so far."]
@@ -240,7 +248,7 @@ def conclusion(result: Result) -> str:
 
 
 class Verdicts(NamedTuple):
-    """How many of an arm's runs had correct counts, had wrong counts, or were inconclusive."""
+    """The numbers of correct, wrong and inconclusive runs for one variant of an experiment."""
 
     correct: int
     wrong: int
@@ -256,10 +264,11 @@ class Verdicts(NamedTuple):
 
 
 def verdicts_by_arm(result: Result) -> dict[str, Verdicts]:
-    """Tally each arm's verdicts for a correctness question. Return {} for other questions.
+    """Count the correct, wrong and inconclusive runs of each arm (variant).
 
-    Experiments that measure the counts themselves also get {}, because their measurements already
-    answer the question, and some of their arms are incomplete on purpose.
+    Return {} if the experiment is not about correctness. Also return {} if it measures the word
+    counts themselves. In that case the measurements already answer the question, and some arms
+    produce incomplete counts on purpose.
     """
     if result.yes != "right" or not result.compared or result.unit == WORDS_COUNTED:
         return {}
@@ -291,7 +300,7 @@ def _busy(result: Result) -> str:
 
 
 def ratio_adjective(unit: str) -> str:
-    """Return the adjective for a ratio in this unit, as in "2 times as long"."""
+    """Return the adjective that suits a unit, such as "long" in "2 times as long"."""
     return "long" if unit.startswith("seconds") else "high"
 
 
@@ -337,7 +346,10 @@ def format_ratio(value: float) -> str:
 
 
 def format_share(share: float) -> str:
-    """Format a fraction as a percentage, rounding up so that a value over BUSY is shown as such."""
+    """Format a fraction as a whole percentage, rounding up.
+
+    Rounding down could make a load just above the BUSY threshold appear to be within it.
+    """
     return f"{ceil(round(100 * share, 1))}%"
 
 

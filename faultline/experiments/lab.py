@@ -67,14 +67,19 @@ class LabCluster(Bed):
         super().reset()
 
     def explain(self, why: str, expected: Expectations | None = None) -> None:
-        """Set a two-sentence explanation and optional per-arm predictions (see theory.py)."""
+        """Record the theory behind the experiment (see theory.py).
+
+        ``why`` is a two-sentence explanation, and ``expected`` optionally gives a prediction for
+        each variant.
+        """
         self.why, self.expected = why, expected or {}
 
     def missed(self, fault: str) -> None:
-        """Record that a fault was injected too late to affect the job.
+        """Handle a fault that was injected too late to affect the job.
 
-        Raises FaultMissed to restart the experiment with more input, unless the input is already at
-        its maximum or a restart would hide a wrong count.
+        Normally, this raises FaultMissed to restart the experiment with more input. The run is
+        marked as inconclusive instead if the input is already at its maximum size, or if a restart
+        would hide a wrong count.
         """
         reason = f"The job finished before `fab {fault}` could affect it."
         if self.scale < MAX_SCALE and not self.wrong:
@@ -109,16 +114,19 @@ class LabCluster(Bed):
             self.fab(*heal.split())
 
     def straggler(self, percent: float) -> AbstractContextManager[None]:
-        """Temporarily limit one worker in a slow cluster to ``percent`` of its usual speed."""
+        """Temporarily limit one worker to ``percent`` of the other workers' speed.
+
+        The cluster must have been provisioned with ``slow`` set.
+        """
         if percent == 100:
             return nullcontext()
         limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
         return self.broken(f"{limit} {SLOW * percent / 100:g}", f"{limit} {SLOW}")
 
     def check_faults(self, job: str) -> None:
-        """Record how the faults injected since the last call affected a job.
+        """Record how a job was affected by each fault injected since the last call.
 
-        Raises FaultMissed if one of them came too late.
+        Raises FaultMissed if a fault was injected too late to affect the job.
         """
         faults, self._faults = self._faults, []
         if not faults:

@@ -43,11 +43,14 @@ class Experiment:
 def experiment(
     lab: str = OWN, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
 ) -> Callable[[Callable[[LabCluster], Arms]], Experiment]:
-    """Turn a function into an experiment of the same name, using its docstring as the question.
+    """Turn a function into an experiment, using its docstring as the question.
 
-    With ``yes`` set to "higher" or "lower", the answer is yes if an arm's measurements are higher
-    or lower than the first arm's. With "right", the answer is yes if all counts are correct. Raises
-    ValueError for any other value, or if the docstring is missing.
+    The experiment is named after the function. ``yes`` sets the condition for answering yes:
+
+    - "higher" or "lower": an arm (variant) measures higher or lower than the first arm.
+    - "right": all word counts are correct.
+
+    Raises ValueError if ``yes`` has any other value, or if the docstring is missing.
     """
     if yes not in get_args(Yes):
         raise ValueError(
@@ -65,7 +68,7 @@ def experiment(
 
 
 def groups(arms: Arms) -> list[Mapping[str, Measure]]:
-    """Return the groups of arms that are compared with each other."""
+    """Return an experiment's arms (variants) in groups. Arms are compared within a group."""
     return [arms] if isinstance(arms, Mapping) else list(arms)
 
 

@@ -46,7 +46,7 @@ def _bars(result: Result) -> Figure:
 
 
 def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
-    """Draw a stacked bar of each arm's correct, wrong and inconclusive runs."""
+    """Draw one stacked bar per variant, showing its correct, wrong and inconclusive runs."""
     for position, verdicts in enumerate(arms):
         starts = [0, verdicts.correct, verdicts.correct + verdicts.wrong]
         axes.barh(position, list(verdicts), left=starts, color=VERDICT_COLORS)

@@ -97,7 +97,7 @@ def _image(path: Path, text: str) -> str:
 
 
 def table(result: Result) -> list[list[str]]:
-    """Return a header row and one row per arm, omitting empty columns."""
+    """Return a header row and one row per experiment variant, omitting empty columns."""
     ratios = {item.label: item for item in compare(result)}
     verdicts = verdicts_by_arm(result)
     rows = [["", "counts", result.unit_name, "individual runs", "ratio", "baseline"]]
@@ -145,7 +145,7 @@ def _background_load(result: Result) -> str:
 
 
 def _timelines(result: Result) -> list[tuple[str, str]]:
-    """Return (arm name, image file name) for each arm that has a timeline."""
+    """Return a (variant name, image file name) pair for each timeline chart in a result."""
     arms = [arm for arm in result.figures if arm in result.timelines]
     return [(result.arm_name(arm), result.timelines[arm]) for arm in arms]
 

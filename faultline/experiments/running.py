@@ -1,4 +1,4 @@
-"""Run an experiment's arms one at a time, in a different order each round.
+"""Run an experiment's arms (variants) one at a time, in a different order each round.
 
 Each measurement is saved immediately, so that an interrupted experiment can be resumed. Runs with
 too much background load are repeated at the end, when the load has had time to subside.
@@ -63,10 +63,10 @@ def run(
     seed: int,
     show: Callable[[str], None],
 ) -> Result:
-    """Measure each arm ``runs`` times, reporting progress through ``show``.
+    """Run an experiment, taking ``runs`` measurements of each variant.
 
-    If a job finishes before a fault can affect it, the whole experiment restarts with twice the
-    workload. Raises CommandError.
+    ``show`` is called with progress messages. If a job finishes before a fault can affect it, the
+    whole experiment restarts with twice the workload. Raises CommandError.
     """
     result = stored(folder, experiment.name)
     if (
@@ -119,9 +119,9 @@ def _measure_until_quiet(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Take all measurements, and repeat any with too much background load once it drops.
+    """Take all measurements, then repeat any that were skewed by background load.
 
-    Raises CommandError.
+    This waits for the load to drop before repeating them. Raises CommandError.
     """
     began = time.monotonic()
     _measure(result, arms, lab, folder, show)
@@ -138,9 +138,9 @@ def _measure_until_quiet(
 
 
 def _is_worth_repeating(result: Result) -> bool:
-    """Return whether to repeat runs because of background load.
+    """Return whether to repeat the runs that were skewed by background load.
 
-    Nothing is repeated after an invalid run, because that could hide a wrong count.
+    If any run was invalid, none are repeated, because a new result could hide a wrong count.
     """
     return result.is_withheld and not result.wrong
 
@@ -161,9 +161,9 @@ def _measure(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Take the missing measurements or, if there are none, redo those skewed by background load.
+    """Take the measurements that ``result`` is still missing.
 
-    Raises CommandError.
+    If none are missing, repeat the ones that were skewed by background load. Raises CommandError.
     """
     began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [
@@ -207,7 +207,7 @@ def _measure(
 
 
 def _add_theory(result: Result, lab: LabCluster) -> None:
-    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
+    """Add the predictions to a result. Raises UsageError if one names an unknown variant."""
     medians = {label: statistics.median(values) for label, values in result.figures.items()}
     expected = lab.expected(medians) if callable(lab.expected) else lab.expected
     if unknown := expected.keys() - medians.keys():
@@ -219,10 +219,10 @@ def _add_theory(result: Result, lab: LabCluster) -> None:
 
 
 def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
-    """Return the arms for one round, randomly rotated and possibly reversed.
+    """Return the order in which to run an experiment's arms (variants) in one round.
 
-    Adjacent arms stay together because they often use the same cluster settings, and reprovisioning
-    is slow.
+    The list is randomly rotated and possibly reversed, rather than shuffled. This avoids slow
+    reprovisioning, because adjacent arms often use the same cluster settings.
     """
     rng = random.Random(f"{seed} {number}")  # noqa: S311
     labels = list(arms)

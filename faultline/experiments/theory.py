@@ -30,32 +30,38 @@ Expectations = Mapping[str, Expected] | Callable[[Mapping[str, float]], Mapping[
 
 
 def ratio(low: float | None, high: float | None) -> Expected:
-    """Predict a range for an arm's ratio to its baseline. Pass None to omit a bound."""
+    """Predict that a variant will measure between ``low`` and ``high`` times its baseline.
+
+    Pass None to omit a bound.
+    """
     return Expected(kind="ratio", low=low, high=high)
 
 
 def about(value: float) -> Expected:
-    """Predict that an arm's ratio to its baseline is approximately ``value``."""
+    """Predict that a variant will measure about ``value`` times its baseline."""
     return ratio(value, value)
 
 
 def figure(low: float | None, high: float | None) -> Expected:
-    """Predict a range for an arm's result, in the experiment's unit. Pass None to omit a bound."""
+    """Predict that a variant will measure between ``low`` and ``high``.
+
+    The bounds are in the experiment's unit. Pass None to omit a bound.
+    """
     return Expected(kind="figure", low=low, high=high)
 
 
 class Check(NamedTuple):
-    """An arm's measured ratio or value, and whether it matches the prediction."""
+    """The ratio or value measured for one variant, and whether it matches the prediction."""
 
     measured: float
     agrees: Literal["yes", "no", "not clear"]
 
 
 def checks(result: Result) -> dict[str, Check]:
-    """Check each arm against its prediction, skipping arms that have invalid runs.
+    """Check each arm (variant) against its prediction, skipping arms with invalid runs.
 
-    An arm agrees if its median is within TOLERANCE of the predicted range. It disagrees only if its
-    whole confidence interval is outside that tolerance.
+    The predicted range is first widened by TOLERANCE. An arm agrees with the prediction if its
+    median is inside that range, and disagrees only if its whole confidence interval is outside it.
     """
     found = {}
     ratios = {item.label: item for item in compare(result)}
@@ -80,7 +86,10 @@ def checks(result: Result) -> dict[str, Check]:
 
 
 def agrees(result: Result) -> bool | None:
-    """Return whether the results match the theory, or None if it is unclear or there is none."""
+    """Return whether the measurements match the predictions.
+
+    Return None if the measurements are inconclusive or the experiment makes no predictions.
+    """
     if not result.why or not result.complete or result.is_withheld:
         return None
     found = [check.agrees for check in checks(result).values()]
@@ -94,7 +103,10 @@ def agrees(result: Result) -> bool | None:
 
 
 def explanation(result: Result) -> str:
-    """Explain a result, presenting the theory as the cause only if the measurements support it."""
+    """Explain an experiment's result.
+
+    The theory is only given as the explanation if the measurements support it.
+    """
     if not result.why or not result.complete:
         return ""
     verb = "take" if ratio_adjective(result.unit) == "long" else "be"

@@ -88,7 +88,10 @@ class Injection(FaultReport[A]):
         return results
 
     def show_worker_hint(self) -> None:
-        """Tell a human user how to see the effect on the workers, or that the workers are idle."""
+        """Print a hint on how to see the fault's effect, or a note that the workers are idle.
+
+        The message is only shown in human-readable output.
+        """
         if not self.listener.is_person or self.targets[0].program != "worker":
             return
         if job_may_be_running(self.hosts):
@@ -145,7 +148,10 @@ def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Begun]:
 
 
 def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
-    """Inject a one-shot fault, whose `prepare` must return the target's PID and start time."""
+    """Inject a one-shot fault, such as a kill, into each target.
+
+    The fault's `prepare` method must return the target's PID and start time.
+    """
     with Injection(request, kind, Killed(killed=[], dry_run=request.dry_run)) as fault:
         orders = {target: fault.order(target, plan(target), 0.0) for target in fault.targets}
         if request.dry_run:
@@ -162,9 +168,10 @@ def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[Killed]:
 
 
 def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
-    """Heal faults of the given kinds on the selected targets, or on all targets by default.
+    """Heal faults of the given kinds on the selected targets (default: all targets).
 
-    Each kind includes its short forms, so `pause` also covers `pause-worker`.
+    Each kind includes its program-specific variants. For example, `pause` also covers
+    `pause-worker`.
     """
     report = FaultReport(request.listener, Ended(healed=[]))
     affected, names = named_hosts(request.inventory, "--host", request.host), None
@@ -202,7 +209,7 @@ def _label(host: str, fault: ActiveFault) -> str:
 
 
 def job_may_be_running(hosts: Hosts) -> bool:
-    """Return True if any host is running a job, or is unreachable and so might be."""
+    """Return True if any host is running a job, or cannot be reached to find out."""
     # Changing a job's files reopens it, which makes its manifest newer than its outcome.
     running = (
         'for job in */; do [ -e "$job/spec.json" ] &&'

@@ -30,12 +30,18 @@ class FaultPlan(NamedTuple):
     every: float = 0.0
 
     def request(self, kind: Kind, id_: str, target: str, seconds: float) -> StartFault:
-        """Build the agent request that starts this fault. Pass 0 seconds for a one-shot fault."""
+        """Build the request that tells a host's agent to inject this fault.
+
+        For a one-shot fault, set `seconds` to 0.
+        """
         return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
 
 
 class Firing(NamedTuple):
-    """A record that an armed fault fired on `target`. `text` uniquely identifies the event."""
+    """A record that a delayed fault, such as a worker crash, was triggered on `target`.
+
+    `text` uniquely identifies the event.
+    """
 
     target: str
     text: str
@@ -71,18 +77,21 @@ class Kind:
     short_forms: list[Kind] = field(default_factory=list, init=False)
 
     def short(self, name: str, program: str, *, ends: str = "", drawn_as: str = "") -> Kind:
-        """Register a short form of this kind for one program, such as kill-worker."""
+        """Register a variant of this fault kind for one program, such as `kill-worker`."""
         form = replace(self, name=name, program=program, ends=ends, drawn_as=drawn_as)
         self.short_forms.append(form)
         return form
 
     def on(self, program: str) -> Kind:
-        """Return the short form of this kind for `program`, or this kind if there is none."""
+        """Return this fault kind's variant for `program`, such as `kill-worker` for `kill`.
+
+        If there is no such variant, return `self`.
+        """
         return next((form for form in self.short_forms if form.program == program), self)
 
     @property
     def names(self) -> list[str]:
-        """The names of this kind and its short forms, as stored on hosts."""
+        """The names that hosts use for this fault kind and its program-specific variants."""
         return [kind.name for kind in (self, *self.short_forms)]
 
     def id(self, *parts: str) -> str:

@@ -17,7 +17,7 @@ FULL_SECONDS = 3.0
 
 
 class Exit(TypedDict):
-    """An exit of a user's program that was not caused by a fault or another command."""
+    """A record that a user's program exited without a fault or command causing it to."""
 
     host: str
     process: str

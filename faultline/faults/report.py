@@ -32,8 +32,8 @@ class FaultReport(Generic[A]):
     def fail(self, where: str, error: Exception) -> None:
         """Record an error for a target.
 
-        The command fails if the target reported the error. For any other error, such as a lost
-        connection, the outcome is unknown.
+        If the error was reported by the target's host, the command has definitely failed. After any
+        other error, such as a lost connection, the command's outcome is unknown.
         """
         host = where.partition(" ")[0]  # `where` is "h1" or "h1 redis"
         reason = str(error).removeprefix(f"{host}: ")

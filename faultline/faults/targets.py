@@ -68,7 +68,8 @@ def select(
 ) -> tuple[list[Target], int | None]:
     """Return the targets that a command selects, along with the seed if --random was used.
 
-    With `with_extra`, extra workers are included by default. Raises UsageError.
+    Extra workers, which only run on demand, must be selected explicitly unless `with_extra` is
+    true. Raises UsageError.
     """
     if program == "redis":  # the built-in Redis, not a user's program with that name
         require_counting(request.inventory)
@@ -94,8 +95,8 @@ def select(
 def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
     """Return the processes called `name` that match --host and --worker.
 
-    The name `worker` matches all workers, and is the default if --worker is given. Otherwise, the
-    name defaults to the user's program if there is exactly one.
+    The name "worker" matches all workers, and is the default if --worker is given. Otherwise, if
+    the inventory defines exactly one user program, that program is the default.
     """
     inventory = request.inventory
     names = {

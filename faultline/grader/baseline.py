@@ -51,10 +51,11 @@ class BaselineChecker:
     def judge(
         self, expected: Expected, fault: str, outcome: Outcome, run: Run
     ) -> tuple[RunVerdict, RunVerdict]:
-        """Return the verdicts for a run and for the "words" test.
+        """Return two verdicts: one for the run, and one for the "words" test.
 
-        The first time a fault test produces wrong counts, ``run`` is called once or twice to
-        establish the baseline.
+        The "words" test checks that the submission counts correctly without faults. The first time
+        a fault test produces wrong counts, the ``run`` callback is called once or twice to obtain
+        fault-free counts for comparison.
         """
         verdict = judge(expected, outcome)
         words = _words(outcome, verdict)
@@ -110,7 +111,11 @@ def _is_cut_short(outcome: Outcome) -> bool:
 
 
 def _undercounted_files(expected: Expected, counts: Mapping[str, int]) -> list[str]:
-    """Return the files in which every word is undercounted, even ignoring case and punctuation."""
+    """Return the files that a submission appears to have skipped.
+
+    A file is included if all of its words are undercounted, even when case and punctuation are
+    ignored.
+    """
     undercounted = [name for name, words in expected.items() if words]
     forms: tuple[Callable[[str], str], ...] = (str, lambda word: re.sub(r"\W", "", word).lower())
     for form in forms:

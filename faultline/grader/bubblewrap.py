@@ -125,7 +125,7 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
 def _bytecode() -> dict[str, str]:
     """Map any bytecode caches under PYTHONPYCACHEPREFIX to their paths in the sandbox.
 
-    Without them, every sandbox would have to recompile the grader's dependencies.
+    Without these caches, every sandbox would have to recompile the grader's dependencies.
     """
     return {
         cache: f"{BYTECODE}{folder}"

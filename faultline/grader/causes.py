@@ -25,7 +25,8 @@ def cause(
 ) -> str:
     """Return an explanation of why a run failed.
 
-    ``total`` is the serial count or, if ``is_own`` is true, the submission's own fault-free result.
+    ``total`` holds the expected counts. They come from the submission's own fault-free run if
+    ``is_own`` is true, and from a serial count otherwise.
     """
     ended, raised = outcome.ended, _exception(outcome)
     if raised:  # the client's report may end with the same exception
@@ -133,7 +134,10 @@ def _counts(
 
 
 def _tokenizer_difference(total: Mapping[str, int], found: Mapping[str, int], wrong: Wrong) -> str:
-    """Describe how the submission's tokenization differs from ours, or return "" if it doesn't."""
+    """Describe how the submission's tokenization differs from ours.
+
+    Return "" if no difference is found.
+    """
     if way := describe_tokenizer(total, found):
         return f"Unlike the serial count, the submission {way}."
     strange = [word for word in found if word not in total]

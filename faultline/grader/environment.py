@@ -44,7 +44,10 @@ print(json.dumps(found))
 
 @dataclass(frozen=True)
 class Environment:
-    """The Python and Redis executables, their versions, and the ``paths`` to mount for them."""
+    """The Python and Redis executables that submissions use, and their versions.
+
+    ``paths`` lists what must be mounted in the sandbox to run them.
+    """
 
     python: str
     server: str
@@ -57,8 +60,8 @@ def prepare(
 ) -> Environment:
     """Return the environment for submissions, installing its packages on first use.
 
-    If ``python`` is given and already has redis-py, it is used as is, unless ``requirements`` is
-    also given. Raises UsageError.
+    Nothing is installed if ``python`` names an interpreter that already has redis-py and no
+    ``requirements`` are given. Raises UsageError.
     """
     server, release = _server()
     found = _probe(python or sys.executable)
@@ -74,7 +77,10 @@ def prepare(
 
 
 def _server() -> tuple[str, str]:
-    """Return the path and version of the first Redis or Valkey on PATH that supports functions."""
+    """Search PATH for a Redis or Valkey server that supports Redis Functions.
+
+    Return the path and version of the first match.
+    """
     folders = [*os.get_exec_path(), f"{sys.base_prefix}/bin"]
     too_old = ""
     for path in (Path(f, f"{name}-server") for f in folders for name in ("redis", "valkey")):
@@ -164,7 +170,10 @@ def _install(python: str, folder: Path, wanted: list[str]) -> str:
 
 
 def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
-    """Run a program without our PYTHON* variables, making the files it creates world-readable."""
+    """Run a program without our PYTHON* environment variables.
+
+    Any files that it creates are world-readable.
+    """
     try:
         return subprocess.run(
             command,

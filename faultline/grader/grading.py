@@ -34,8 +34,9 @@ MEMORY, DISK, PROCESSES = 2 << 30, 256 << 20, 100
 class GradedRun:
     """One run of a submission, with its verdict.
 
-    ``number`` is also the random seed, and ``limit`` is the timeout in seconds. ``words`` is the
-    verdict on the submission's fault-free counts, based on what was known at the time.
+    ``number`` identifies the run and is also its random seed. ``limit`` is the timeout in seconds.
+    ``words`` says whether the submission counts correctly without faults, as far as was known when
+    this run finished.
     """
 
     submission: str
@@ -112,8 +113,8 @@ def grade(
 ) -> GradedRun:
     """Run a submission under a fault, using ``number`` as the random seed.
 
-    If the counts are wrong, also run it without faults to get a baseline, unless ``own`` already
-    has one. Raises CommandError.
+    If the counts are wrong, the submission is also run without faults to obtain a baseline, unless
+    one is already cached in ``own``. Raises CommandError.
     """
     # Reserve the user ID with an abstract socket, which the kernel releases if this process dies.
     with socket.socket(socket.AF_UNIX) as reservation:

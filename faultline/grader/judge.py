@@ -45,8 +45,9 @@ def judge(
 ) -> RunVerdict:
     """Check a run's outcome and return the verdict.
 
-    ``expected`` maps each file name to its word counts. The outcome is compared with their sum, or
-    with the submission's ``own`` fault-free counts if they are given.
+    ``expected`` maps each file name to its word counts, and the run's counts are compared with the
+    totals over all files. To compare them with the submission's fault-free counts instead, pass
+    those as ``own``.
     """
     if outcome.grader_failed:
         return RunVerdict("unknown", 0, {}, outcome.ended)

@@ -19,7 +19,10 @@ SHOWN = 5
 
 
 def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, int]) -> list[str]:
-    """Report skipped and double-counted files, or return [] if they don't explain the error."""
+    """Report the files that appear to have been skipped or counted more than once.
+
+    Return [] if the wrong counts cannot be explained in this way.
+    """
     names = list(expected)
     if len(names) > MAX_FILES:
         return []

@@ -1,7 +1,7 @@
-"""Recognize submissions that tokenize text differently from the labs, which split on spaces.
+"""Recognize submissions whose tokenizer differs from the standard split on spaces.
 
-Each variant is a transformation of the space-separated words. It can therefore be applied to the
-expected counts, without reading the input again.
+Each alternative tokenizer is modeled as a transformation of the space-separated words. It can
+therefore be applied to the expected counts, without reading the input again.
 """
 
 from __future__ import annotations

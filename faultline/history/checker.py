@@ -77,7 +77,11 @@ def judge(
 
 
 def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
-    """Group the checkable operations by key, and return a message for each unsupported kind."""
+    """Group a history's operations by key, and return (groups, messages).
+
+    There is one message for each unsupported kind of operation. Keys that such operations touched
+    are left out.
+    """
     keys: Keys = defaultdict(list)
     others: list[Operation] = []
     for one in history:
@@ -96,9 +100,11 @@ def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
 def _check_keys(
     keys: Keys, kinds: Sequence[str], deadline: float
 ) -> tuple[Verdict | None, dict[Key, str]]:
-    """Check each key, and return (first invalid verdict, reasons for inconclusive keys).
+    """Check each key, stopping at the first violation.
 
-    Only keys with operations in ``kinds`` can produce an invalid verdict.
+    Return the verdict for that violation (or None), and a dict that gives the reason for each
+    inconclusive key. A violation only counts if ``kinds`` covers that type of key (register or
+    set). Otherwise, the key is inconclusive.
     """
     asked = {kind in SETS for kind in kinds}
     unknown = {}
@@ -140,9 +146,10 @@ def _check_key(
 
 
 def _number_as_text(operations: Sequence[Operation]) -> str:
-    """Find a number that was read back as a string, or return "" if there is none.
+    """Return a value that was written as a number but read back as a string, or "".
 
-    This is normal for systems such as Redis, so it must not be reported as a violation.
+    Systems such as Redis routinely convert numbers to strings, so the mismatch must not be reported
+    as a violation.
     """
     written = [one.value for one in operations if one.kind in ("write", "add")]
     written += (one.value[1] for one in operations if one.kind == "swap")
@@ -174,9 +181,10 @@ def _weak_evidence(
 
 
 def _unseen_changes(keys: Keys) -> Iterator[str]:
-    """Yield a message for each key whose updates were never observed.
+    """Yield a message for each key whose updates were never seen by a read.
 
-    A few unobserved updates are tolerated if updates to another key of the same type were observed.
+    A key with only a few updates is exempt, provided that reads saw updates to another key of the
+    same type (register or set).
     """
     unseen = {key: found for key, found in keys.items() if not inconclusive.is_change_seen(found)}
     with_seen = {is_set for is_set, _ in keys.keys() - unseen}

@@ -33,9 +33,10 @@ class Environment:
     def of(
         self, operations: Sequence[Operation], epoch: float
     ) -> tuple[list[dict[str, Any]], list[str]]:
-        """Return the faults since the first operation, and messages about gaps in the recording.
+        """Return the faults that were active at or after the start of the first operation.
 
-        Both the operations and the returned faults use times in seconds since ``epoch``.
+        Also return messages that describe any gaps in the recording. The times of both operations
+        and faults are in seconds since ``epoch``.
         """
         if not operations:
             return [], []

@@ -39,10 +39,10 @@ class During(NamedTuple):
 
 @dataclass(frozen=True)
 class Circumstances:
-    """The checker's inputs other than the operations, saved with a run so it can be rechecked.
+    """Everything that the checker needs besides the operations themselves.
 
-    ``clients`` lists the clients that must appear in the history, and ``gaps`` describes anything
-    that could not be recorded.
+    This is saved so that a run can be checked again later. ``clients`` lists the clients that must
+    appear in the history, and ``gaps`` describes anything that could not be recorded.
     """
 
     faults: Sequence[Fault] = ()
@@ -76,7 +76,7 @@ class Evidence:
         return _sum(self.clients.values())
 
     def lines(self, zero: float) -> list[str]:
-        """Format the evidence as a table with notes, with times in seconds since ``zero``."""
+        """Format the evidence as a table and notes. Times are in seconds since ``zero``."""
         faults = [(_title(fault, zero), fault.tally) for fault in self.faults]
         rows = [*_fewest([*self.clients.items()], "clients"), *_fewest(faults, "faults")]
         cells: list[tuple[Sequence[str], str]] = [(Tally._fields, "")] if rows else []
@@ -110,7 +110,10 @@ def _title(fault: During, zero: float) -> str:
 
 
 def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tally]]:
-    """Keep the rows with the fewest responses, in order, and sum the rest into a final row."""
+    """Shorten a long table by keeping only the rows with the fewest responses.
+
+    Those rows stay in their original order, and the rest are summed into a final row.
+    """
     if len(rows) <= ROWS + 1:
         return list(rows)
     places = sorted(range(len(rows)), key=lambda place: rows[place][1].answered)
@@ -119,7 +122,10 @@ def _fewest(rows: Sequence[tuple[str, Tally]], unit: str) -> list[tuple[str, Tal
 
 
 def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
-    """Count operations by client and by fault, ignoring faults that ended before the history."""
+    """Count operations by client and by fault.
+
+    Faults that ended before the history began are ignored.
+    """
     counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
     counts.update((client, [0, 0, 0]) for client in given.clients)
     begins: tuple[list[float], ...] = [], [], []
@@ -146,8 +152,8 @@ def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
 def _spans(faults: Sequence[Fault]) -> list[During]:
     """Return the time span of each fault, sorted by start time.
 
-    Each host reports its part of a partition or power cut separately. The parts are merged into a
-    single fault that starts when the last part does.
+    A partition or power cut is reported separately by each affected host. These reports are merged
+    into a single fault, using the latest of their start times.
     """
     parts: dict[object, list[Fault]] = defaultdict(list)
     for place, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):

@@ -39,9 +39,9 @@ def silent_clients(
 ) -> Iterator[str]:
     """Yield a message for each client that never got a response.
 
-    Names that are not in ``expected`` are treated leniently, because they may be short-lived. Some
-    tests start a thread per operation, and Jepsen renames a client after every timeout, so a name
-    may only ever appear during a single fault.
+    A client that is not listed in ``expected`` may be skipped if it made very few requests, because
+    its whole life may have fallen within one fault. Such short-lived clients are common: some tests
+    start a thread per operation, and Jepsen renames a client after every timeout.
     """
     tried: dict[str, list[Operation]] = {
         name: []
@@ -82,9 +82,9 @@ def is_change_seen(operations: Sequence[Operation]) -> bool:
 def last_outage(operations: Sequence[Operation], unit: str) -> str:
     """Describe the outage at the end of a history, or return "" if there is none.
 
-    ``unit`` is the word to use for the operations. Faults may still be active when the clients
-    stop, so an outage is tolerated if it is at most three times as long as an earlier outage that
-    the system recovered from.
+    A fault may still be active when the clients stop. The final outage is therefore ignored if the
+    system recovered from an earlier outage that lasted at least a third as long. ``unit`` is the
+    noun that the message uses for the operations.
     """
     last = max((one.ended for one in operations if one.result == OK), default=math.inf)
     unanswered = [one for one in operations if one.began > last and not got_response(one)]
@@ -111,11 +111,12 @@ def _longest_outage(operations: Sequence[Operation]) -> float:
 def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, str]:
     """Check that some operation succeeded after the last fault started.
 
-    Return (reason, note), at most one of which is set. A reason makes the verdict unknown.
+    Return a pair of messages, (reason, note). Both are empty if the check passes. A failed check
+    normally sets the reason, which makes the verdict unknown.
 
-    Faults may continue until the clients stop, so a very late fault only produces a note. This
-    applies if an operation succeeded after an earlier fault, and the clients stopped within twice
-    the duration of the slowest earlier operation.
+    If the last fault came too late to be tested, only the note is set, provided that an operation
+    succeeded after an earlier fault. A fault is too late if it started just before the clients
+    stopped. The margin is twice the duration of the slowest earlier operation, up to LATE_SECONDS.
     """
     if not evidence.faults:
         return "", ""

@@ -48,7 +48,10 @@ class Journal:
         return [*ended, *(_unanswered(line, ended=now()) for line in running.values())]
 
     def end_running(self, prefix: str, now: float, error: str) -> None:
-        """Mark a dead process's pending operations as unknown. Their IDs start with ``prefix``."""
+        """Mark the pending operations of a dead process as having an unknown result.
+
+        The process's operations are those whose IDs start with ``prefix``.
+        """
         for identifier, line in self._read()[1].items():
             if identifier.startswith(prefix):
                 self.append(identifier, ENDED, _unanswered(line, ended=now, error=error))

@@ -16,12 +16,12 @@ from provision.reporting.formats import plural
 
 
 def check_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
-    """Check a set. Return None if it is valid, or a verdict otherwise.
+    """Return None if the operations on a set are consistent, or a verdict otherwise.
 
     No read may contain more copies of an element than were added. Every element that was
-    acknowledged or observed must appear in the final reads. Only a client's last read counts as
-    final, and only if it started after the last add finished, so clients can poll until the set
-    converges.
+    acknowledged or observed must appear in the final reads. A read is final if it is a client's
+    last read and it started after the last add finished. Earlier reads may be incomplete, so
+    clients can poll until the set converges.
     """
     adds: dict[str, list[Operation]] = defaultdict(list)
     for add in operations:

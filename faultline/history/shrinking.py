@@ -9,10 +9,11 @@ T = TypeVar("T")
 
 
 def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence[T]:
-    """Return a failing subset of ``items`` from which no single item can be removed.
+    """Return a minimal subset of ``items`` for which ``fails`` returns True.
 
-    The full list must fail to begin with. This is the ddmin algorithm from Zeller and Hildebrandt,
-    Simplifying and Isolating Failure-Inducing Input, 2002.
+    Removing any single item from the subset makes the failure go away. The full list must fail to
+    begin with. This is the ddmin algorithm from Zeller and Hildebrandt, Simplifying and Isolating
+    Failure-Inducing Input, 2002.
     """
     parts = 2
     while items:

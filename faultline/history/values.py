@@ -59,7 +59,10 @@ def _scalar(value: Any) -> str | float:
 
 
 def canonical(value: Any) -> str:
-    """Serialize a normalized value so that values that are equal in Python give the same JSON."""
+    """Serialize a normalized value as canonical JSON.
+
+    Values that are equal in Python, such as 1 and 1.0, produce the same text.
+    """
     if type(value) is int:
         return str(value)
     if type(value) is str:
@@ -78,10 +81,10 @@ def _with_integers(value: Any) -> Any:
 
 
 def address_in(value: Any) -> str:
-    """Return the first default object `repr` in a value, or "" if there is none.
+    """Find the first default `repr`, such as `<Foo object at 0x...>`, inside a value.
 
-    A default `repr` contains a memory address, which is useless for comparison. Equal objects can
-    have different addresses, and addresses can be reused.
+    Return "" if there is none. A default `repr` is useless for comparison because it contains a
+    memory address. Equal objects can have different addresses, and addresses can be reused.
     """
     if isinstance(value, str):
         return found[0] if " at 0x" in value and (found := _ADDRESS.search(value)) else ""

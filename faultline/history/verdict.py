@@ -58,7 +58,10 @@ class Verdict:
         return self.text(self.start)
 
     def text(self, zero: float) -> str:
-        """Return the reason, the witness and the evidence, with times in seconds since ``zero``."""
+        """Format the verdict's reason, the offending operations and the operation counts.
+
+        Times are shown in seconds since the timestamp ``zero``.
+        """
         width = max((len(operation.process) for operation in self.witness), default=0)
         lines = [
             f"{one.began - zero:8.3f} to {one.ended - zero:.3f} s  {one.process:{width}}  {one}"

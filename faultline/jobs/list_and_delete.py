@@ -20,8 +20,8 @@ class Jobs(TypedDict):
 class Deleted(TypedDict):
     """The result of deleting jobs.
 
-    ``jobs`` lists the selected jobs, even in a dry run. ``later`` maps hosts that could not delete
-    them yet to the reason. These hosts delete the jobs when they recover.
+    ``jobs`` lists the selected jobs, even in a dry run. If a host cannot delete the jobs now,
+    ``later`` maps its name to the reason, and the host deletes them when it recovers.
     """
 
     deleted: list[str]

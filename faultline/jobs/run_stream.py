@@ -30,7 +30,8 @@ from wc.jobs.spec import JobSpec
 class StreamResult(summary.StreamFigures, total=False):
     """The result of `fab stream`.
 
-    Only ``job`` is set if the command did not wait. `--rate max` returns ``rate`` and ``trials``.
+    If the command did not wait for the stream to finish, only ``job`` is set. With `--rate max`,
+    the result contains ``rate`` and ``trials``.
     """
 
     job: str

@@ -32,7 +32,9 @@ from wc.jobs.spec import JobSpec
 
 
 class JobResult(Figures, total=False):
-    """The result of starting a job. Counts and statistics are only set after waiting for it.
+    """The result of starting a job.
+
+    Counts and statistics are only included if the command waited for the job to finish.
 
     - ``attached``: True if the job already existed.
     - ``files``: how many files have changed since they were counted, or None if a host is
@@ -135,7 +137,8 @@ def final_words(
     """Follow a job until it finishes, and return its progress and most frequent words.
 
     A crash or power cut can roll Redis back after the job has finished, and the driver takes a
-    moment to notice. This function therefore retries until the words match a reported outcome.
+    moment to notice. To avoid returning stale counts, this function retries until the replica's
+    digest matches a final digest reported by a driver.
     """
     warned = False
     while True:
@@ -195,9 +198,9 @@ def _outdated(
     answer: JobResult,
     listener: Listener,
 ) -> str:
-    """Check whether an existing job's files have changed, and add the changes to ``answer``.
+    """Check an existing job's files for changes, and add the changes to ``answer``.
 
-    Returns a failure message if any file has definitely changed, or an empty string.
+    Return an error message if any file has definitely changed. Otherwise, return an empty string.
     """
     if not job.attached or not request.input:
         return ""

@@ -111,7 +111,11 @@ def timeline(
 
 
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
-    """Explain that a chaos run has no timeline, and suggest its jobs' runs if they still exist."""
+    """Return a message explaining that a chaos run has no timeline.
+
+    Each job in a chaos run is recorded separately, so the message suggests any of those recordings
+    that still exist.
+    """
     text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
     names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
@@ -121,7 +125,7 @@ def _no_timeline(chaos: Run, folder: RunFolders) -> str:
 
 
 def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
-    """Return a job's latest run, recording it first if there is no complete recording."""
+    """Return a job's latest recorded run. If it is missing or incomplete, record it now."""
     run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
     if run and run.facts["ended"]:
         return run

@@ -18,7 +18,8 @@ USER = "reader"
 class Place(TypedDict):
     """Connection details for a host's Redis.
 
-    ``enter`` is a command prefix that runs a program or shell somewhere Redis is reachable.
+    ``enter`` is a command prefix. A program or shell started with this prefix can reach the Redis
+    server.
     """
 
     host: str

@@ -85,7 +85,10 @@ def merge_file(
 
 
 def _stored_name(cluster: JobHosts, job: str) -> str:
-    """Return a job's stored name, which includes a number if the name has been reused."""
+    """Return the name under which a job is stored.
+
+    It has a numeric suffix if the job reuses the name of a deleted job.
+    """
     if not job:
         return job
     from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import

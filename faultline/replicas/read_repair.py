@@ -1,7 +1,7 @@
 """`fab read-repair`: compare the replicas and copy any missing splits between them.
 
-The controller finds a host that can reach all replicas and prints its result. The comparison itself
-runs on that host (see wc/replication/read_repair.py).
+The controller finds a host that can reach all replicas, runs the repair on that host (see
+wc/replication/read_repair.py), and prints the result.
 """
 
 import json
@@ -33,7 +33,8 @@ class Repair(RepairResult):
 
     - ``sides``: the groups of replicas that could be compared with each other.
     - ``silent``: the replicas that no host could reach.
-    - ``adopting``: the manual-repair jobs that may now adopt splits from the unreachable hosts.
+    - ``adopting``: the jobs in which other hosts may now take over the unreachable hosts' splits.
+      This only applies to jobs that use manual repair.
     """
 
     sides: NotRequired[list[list[str]]]
@@ -115,7 +116,10 @@ def _combine(answers: list[RepairResult]) -> Repair:
 
 
 def _merged(readings: Iterable[dict[str, dict[str, Side]]]) -> dict[str, dict[str, Side]]:
-    """Merge the readings, keeping the last one for each job and replica."""
+    """Merge several reports of the replicas' state.
+
+    If more than one report covers the same job and replica, the last one wins.
+    """
     merged: dict[str, dict[str, Side]] = {}
     for reading in readings:
         merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}

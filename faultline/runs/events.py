@@ -47,7 +47,11 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
 
 
 def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
-    """Convert a repair record (wc/core/repairs.py) to an event on the adopting or repaired host."""
+    """Convert a repair record (wc/core/repairs.py) to a timeline event.
+
+    If a host took over another host's splits, the event belongs to the host that took them over.
+    Otherwise, it belongs to the host whose replica was repaired.
+    """
     row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
     (text,) = repair_texts([row])
     if action == "adopted":
@@ -56,7 +60,10 @@ def of_repair(host: str, at: float, process: str, action: str, replica: str, spl
 
 
 def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
-    """Yield the events found in a host's rows, as returned by `seconds.rows_since`."""
+    """Yield the events, such as restarts, that show up in a host's measurements.
+
+    ``rows`` is the result of `seconds.rows_since`.
+    """
     recorded = rows[1:]
     for before, row in pairwise(recorded):
         if row["at"] - before["at"] > SILENCE_SECONDS:
@@ -74,10 +81,11 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
 
 
 def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
-    """Yield events when the replicas converge after differing for more than DIVERGED_SECONDS.
+    """Yield events when the replicas converge after more than DIVERGED_SECONDS apart.
 
-    ``rows`` maps each host to its rows. While commits are in progress, digests only match by
-    chance, so a digest is ignored unless it appears in two consecutive rows or in the last row.
+    ``rows`` maps each host to its measurements. While workers are committing, the replicas' digests
+    can match briefly by chance. A match therefore only counts if the digest appears in two
+    consecutive measurements or in a host's final measurement.
     """
     digests = (
         (row["at"], host, row["replica"]["digest"])
@@ -126,7 +134,10 @@ def _increase(before: Row, row: Row, *path: str) -> float:
 
 
 def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[tuple[Row, Row]]:
-    """Yield the first and last row of each span where ``holds`` is true for every adjacent pair."""
+    """Yield the first and last row of each span in which a condition holds.
+
+    The condition is tested by calling ``holds`` on each pair of consecutive rows.
+    """
     first: Row | None = None
     for before, row in pairwise(rows):
         if holds(before, row):

@@ -37,7 +37,10 @@ class RunError(CommandError):
 
 @dataclass(frozen=True)
 class Run:
-    """A run's directory and its parsed run.json. Read other files inside `RunFolders.as_owner`."""
+    """A run's directory and its parsed run.json.
+
+    To read the run's other files, use the `RunFolders.as_owner` context manager.
+    """
 
     path: Path
     facts: dict[str, Any]
@@ -58,7 +61,10 @@ class Run:
 
     @property
     def unseen(self) -> list[str]:
-        """Caveats about the run and its verdict, other than missing host data."""
+        """Warnings that the run is incomplete or that some replicas were not verified.
+
+        They do not cover hosts whose measurements are missing.
+        """
         texts = []
         if not self.facts.get("ended", True):
             texts.append("recorded while still running")

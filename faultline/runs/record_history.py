@@ -1,4 +1,4 @@
-"""Check a client history, and save it as a run together with the faults that occurred during it."""
+"""Check a client history, and save it as a run with the faults from the same period."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ ROWS, LANES = 3600, 8
 class Recorded(TypedDict):
     """A recorded history and its verdict.
 
-    ``missing`` maps each host whose faults could not be read to the error.
+    If a host's faults could not be read, ``missing`` maps the host's name to the error.
     """
 
     run: str
@@ -83,10 +83,10 @@ def keep_history(
     logs: Mapping[str, str],
     missing: Mapping[str, str] | None = None,
 ) -> Path:
-    """Save a history with its verdict and faults, and return the run's path. Raises RunError.
+    """Save a history with its verdict and faults, and return the run's path.
 
-    ``logs`` maps file names to their contents. ``missing`` maps each host whose faults could not be
-    read to the error.
+    ``logs`` maps file names to their contents. If a host's faults could not be read, ``missing``
+    maps the host's name to the error. Raises RunError.
     """
     start, end = _span(operations)
     events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
@@ -145,9 +145,10 @@ def seconds(
 ) -> Iterator[Row]:
     """Yield the rows of samples.csv for a history.
 
-    Rows cover equal intervals of about one second, or longer if there would be more than ROWS. Each
-    row contains its end time, latency percentiles, and the rates of successful operations,
-    unsuccessful operations, and acknowledged writes that were later ``lost``.
+    The rows cover equal intervals of about one second. Long histories use longer intervals, so that
+    the number of rows stays within ROWS. Each row contains its end time, latency percentiles and
+    three rates: successful operations, unsuccessful operations, and writes that were acknowledged
+    but later lost.
     """
     number = min(ROWS, max(1, round(end - start)))
     length = max(0.001, (end - start) / number)
@@ -188,8 +189,8 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
 def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
     """Return an event for each period in which a client's acknowledged writes were lost.
 
-    ``length`` is the duration of the history in seconds. If more than LANES clients lost writes,
-    they all share one lane.
+    ``length`` is the duration of the history in seconds. If the number of affected clients exceeds
+    LANES, their events share a single row of the timeline.
     """
     is_shared = len({one.process for one in lost}) > LANES
     stretches: dict[str, list[list[Operation]]] = defaultdict(list)

@@ -21,7 +21,7 @@ ANSWER_SECONDS = 10.0
 
 @dataclass(frozen=True)
 class _HostData:
-    """Rows, faults, checkpoints and repairs recorded by one host."""
+    """The measurements, faults, checkpoints and repairs recorded by one host."""
 
     rows: list[Row]
     faults: list[dict[str, Any]]

@@ -27,9 +27,9 @@ SPEED_SECONDS = 10.0
 
 
 def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
-    """Return the rows that a host recorded after the Unix timestamp ``start``.
+    """Return the measurements that a host recorded after the Unix timestamp ``start``.
 
-    An extra row is prepended with the counter values at the start.
+    The result begins with an extra row that holds the counters' initial values.
     """
     rows = sorted(rows, key=lambda row: float(row["at"]))  # a clock may have been set back
     before = [{}, *(row for row in rows if row["at"] <= start)][-1]
@@ -39,8 +39,9 @@ def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
 def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
     """Return a lower bound on the number of inputs still to be counted at a given time.
 
-    For each host, this uses the row just before or just after that time, whichever shows more
-    progress. Both are needed, because a job may finish between two rows and Redis may lose counts.
+    For each host, this compares the measurements just before and just after that time, and uses the
+    one that shows more progress. The earlier one can be too low because the job may finish between
+    measurements. The later one can be too low because Redis may lose counts.
     """
     total = 0
     for host_rows in rows.values():
@@ -53,7 +54,7 @@ def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
 
 
 class _Host:
-    """Looks up values at arbitrary times in one host's rows, as returned by `rows_since`."""
+    """One host's measurements (see `rows_since`), with methods to look them up by time."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self._rows = rows
@@ -64,7 +65,11 @@ class _Host:
         return self._value(lambda row: row.get(key, 0), at) - float(self._rows[0].get(key, 0))
 
     def applied(self, at: float) -> dict[str, float]:
-        """Return the number of applied splits per origin, or {} if the host has no replica."""
+        """Return how many splits this host's replica had applied at time ``at``.
+
+        The numbers are keyed by the host that queued the splits. Return {} if this host has no
+        replica.
+        """
 
         def splits(row: Row) -> dict[str, int]:
             return row.get("replica", {}).get("applied", {})  # type: ignore[no-any-return]
@@ -81,7 +86,7 @@ class _Host:
         return read(before) + share * (read(row) - read(before))
 
     def until(self, at: float) -> int:
-        """Return the number of rows recorded up to half a second after ``at``."""
+        """Return how many rows had been recorded by time ``at``, with 0.5 s of tolerance."""
         return bisect_right(self._times, at + 0.5)
 
     def latest(self, at: float) -> Row:
@@ -92,7 +97,10 @@ class _Host:
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
     def speeds(self, at: float) -> dict[str, float | None]:
-        """Return each worker's median throughput around ``at``, in bytes per busy second."""
+        """Return each worker's median throughput around time ``at``.
+
+        Throughput is in bytes per second and excludes idle time.
+        """
         rows = self._rows[self.until(at - SPEED_SECONDS / 2) : self.until(at + SPEED_SECONDS / 2)]
         speeds = {}
         for name in self._rows[-1].get("work", ()):

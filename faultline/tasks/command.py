@@ -48,9 +48,10 @@ class Error(CommandError):
 
 
 class Commands:
-    """The context that a command's body receives as `self`.
+    """The context object that a command's implementation receives as `self`.
 
-    Each call gets a fresh instance, which has no command methods.
+    A new instance is created for each call. Unlike `faultline.Cluster`, it has no methods for
+    running other commands.
     """
 
     def __init__(self, inventory: str | None, listener: Listener) -> None:
@@ -85,8 +86,8 @@ class Reply:
 class Command:
     """A command declaration.
 
-    The `own_process` and `no_cluster` decorators set the corresponding fields. An alias shares
-    another command's body and fixes some of its options through `preset`.
+    The `own_process` and `no_cluster` decorators set the corresponding fields. An alias reuses
+    another command's implementation, and `preset` holds the option values that it always passes.
     """
 
     body: Callable[..., AnyResult]
@@ -144,7 +145,10 @@ class Command:
 
 
 def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concatenate[Any, P], A]:
-    """Declare a command. When called from Python, it returns its data or raises Error."""
+    """Declare a method as a command.
+
+    When called from Python, the command returns its result data or raises `Error`.
+    """
     declared = Command(body, body.__name__.replace("_", "-"), body.__doc__ or "")
 
     @wraps(body)
@@ -178,7 +182,10 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
 
 
 def own_process(method: F) -> F:
-    """Run a command in a separate process because it forks, handles signals or starts daemons."""
+    """Declare that a command must run in a separate process.
+
+    Use this for commands that fork, handle signals or start daemons.
+    """
     method.command.own_process = True  # type: ignore[attr-defined]
     return method
 

@@ -35,9 +35,10 @@ class Fault(dict[Key, Any]):
         self._parts: list[Lasting] = faults
 
     def __enter__(self) -> Self:
-        """Hold the fault until the block exits.
+        """Keep the fault active until the `with` block exits.
 
-        Raises Error for a kill or power cut without a duration, unless only Redis was killed.
+        Raises `Error` if the fault is a kill or power cut with no duration, because the killed
+        processes restart immediately. A fault that only killed Redis is exempt from this check.
         """
         if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
             raise Error(
@@ -62,9 +63,10 @@ class Fault(dict[Key, Any]):
             )
 
     def end(self) -> list["Lasting"]:
-        """Heal the fault, and return any parts of it that were already inactive.
+        """Heal the fault on all of its targets.
 
-        Raises Error if a host is unreachable or fails to heal the fault.
+        Return an entry for each target on which the fault had already ended. Raises `Error` if a
+        host is unreachable or fails to heal the fault.
         """
         if not self._parts:
             return []
@@ -90,8 +92,8 @@ def lasting(
 ) -> Callable[Concatenate[Any, P], Fault]:
     """Make a command return a `Fault` to Python callers.
 
-    If injection fails on any target, it is rolled back on the others. The command raises Error
-    rather than replace a fault that is held by an open `with` block.
+    If the fault cannot be injected into one target, it is healed on all the others. The command
+    raises `Error` if the new fault would replace one that a `with` block is still using.
     """
 
     @wraps(method)

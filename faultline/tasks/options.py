@@ -15,8 +15,8 @@ class Value:
     """Describes the type of an option's value.
 
     ``name`` is the placeholder shown in help, and defaults to the option's name. If ``several`` is
-    true, Python callers can pass a list. If an item is itself a pair or a list, its parts are
-    joined with ``joint``.
+    true, Python callers can pass a list. A nested pair or list is converted to a string, using
+    ``joint`` as the separator.
     """
 
     name: str = ""
@@ -43,7 +43,7 @@ DryRun = Annotated[bool, "Show what would happen without doing it."]
 
 
 def flag(parameter: Parameter) -> str:
-    """Return a parameter's command-line flag, such as --for for ``for_``."""
+    """Return a parameter's command-line flag. For example, ``for_`` becomes `--for`."""
     return f"--{parameter.name.strip('_').replace('_', '-')}"
 
 
@@ -60,8 +60,8 @@ def path_of(file: File) -> str | None:
 def plain(parameter: Parameter, value: Any) -> Any:
     """Normalize an option's value to a string, a number or a list of strings.
 
-    A timedelta is converted to seconds. Raises UsageError if part of the value would be ignored, or
-    if the value would silently select the default.
+    A timedelta is converted to seconds. Raises UsageError for input that would otherwise be
+    silently ignored, such as an empty list or extra values for an option that takes only one.
     """
     kind, name = kind_of(parameter), parameter.name
     if parameter.default is False:

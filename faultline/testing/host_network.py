@@ -21,9 +21,10 @@ SIOCGSKNS = 0x894C
 
 @contextmanager
 def inside(namespace: Path) -> Iterator[None]:
-    """Create this thread's new sockets in the network namespace at the given path.
+    """Make this thread create its sockets in another network namespace.
 
-    Raises OSError if the namespace does not exist or permission is denied.
+    ``namespace`` is the path to the namespace. Raises OSError if it does not exist or permission is
+    denied.
     """
     os.stat(namespace)
     if own_namespaces.is_only_user():
@@ -51,10 +52,10 @@ _init, _start = socket.socket.__init__, threading.Thread.start
 
 @contextmanager
 def _python_sockets(namespace: Path) -> Iterator[None]:
-    """Create sockets from short-lived helper threads that enter the namespace.
+    """Use short-lived helper threads to create sockets in a network namespace.
 
-    The calling thread cannot enter it directly, because an unprivileged thread is not allowed to
-    switch back to the machine's network.
+    The calling thread cannot enter the namespace itself, because without root it could not switch
+    back to the machine's network.
     """
     socket.socket.__init__ = _init_inside  # type: ignore[method-assign]
     threading.Thread.start = _start_inside  # type: ignore[method-assign]
@@ -66,7 +67,11 @@ def _python_sockets(namespace: Path) -> Iterator[None]:
 
 
 def _start_inside(self: threading.Thread) -> None:
-    """Start a thread that inherits this thread's namespace, as it would when running as root."""
+    """Start a thread that creates its sockets in the same network namespace as this one.
+
+    When running as root, a new thread inherits the namespace automatically. This function gives
+    other users the same behavior.
+    """
     if namespace := _thread.namespace:
         run = self.run
 
@@ -106,10 +111,11 @@ def _init_inside(
 
 @contextmanager
 def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
-    """Block Python sockets outside the cluster from connecting to host addresses.
+    """Stop Python sockets created outside the cluster from connecting to its hosts.
 
-    Such connections would be routed off this machine. ``reasons`` maps each address to an error
-    message. The message is also passed to ``tell``, because clients often swallow exceptions.
+    Outside the cluster, traffic to a host's address would be routed off this machine. ``reasons``
+    maps each blocked address to the error message to raise. The message is also passed to the
+    ``tell`` callback, because clients often swallow exceptions.
     """
     home = os.stat("/proc/self/ns/net").st_ino
     if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
@@ -132,7 +138,8 @@ def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> 
 def _network(connection: socket.socket) -> int | None:
     """Return the inode of a socket's network namespace.
 
-    Return None if another user owns the namespace, as root owns the machine's main network.
+    Return None if the namespace belongs to another user. For example, the machine's main namespace
+    belongs to root.
     """
     try:
         namespace = ioctl(connection, SIOCGSKNS)

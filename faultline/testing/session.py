@@ -75,7 +75,10 @@ class SessionCluster:
         return exit_lines(self._past()["exits"], self._seconds)
 
     def _past(self) -> dict[str, Any]:
-        """Return the faults and exits since the test started, plus any errors in fetching them."""
+        """Fetch the faults and program exits that have occurred since the test started.
+
+        Any errors from fetching them are returned too.
+        """
         last = wall_clock() - self._began + MARGIN_SECONDS
         past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
         return {
@@ -90,7 +93,11 @@ class SessionCluster:
         return f"{at - self._began:.3f} s"
 
     def _keep(self, record: logging.LogRecord) -> bool:
-        """Capture logged verdicts for the report, and filter them out to avoid duplicates."""
+        """Save any verdicts in a log record for the test report.
+
+        This is a logging filter. It drops records that contain a verdict, so that no verdict is
+        shown twice.
+        """
         verdicts = [one for one in record.args or () if isinstance(one, Verdict)]
         self._verdicts += verdicts
         return not verdicts
@@ -163,7 +170,10 @@ def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[S
 
 
 def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
-    """Map each host address that would be routed off this machine to an error message."""
+    """Return the host addresses to block, with an error message for each.
+
+    An address is blocked if connections to it would be routed off this machine.
+    """
     if not capabilities(inventory).has_namespace:
         return {
             address: remapped_address_error(inventory, address)
@@ -194,7 +204,10 @@ class Clusters:
         self._session: SessionCluster | BaseException | None = None
 
     def of(self, path: Path | None) -> SessionCluster:
-        """Return the cluster for an inventory. If provisioning fails, all its tests fail."""
+        """Return the cluster for an inventory, provisioning it if necessary.
+
+        If provisioning fails, every test that uses this inventory fails.
+        """
         if self._session is None or path != self._path:
             self.close()
             self._path = path

@@ -50,7 +50,10 @@ def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
 
 
 def repair_texts(rows: Sequence[Answer]) -> list[str]:
-    """Summarize which splits were adopted or copied, with one line per process and action."""
+    """Summarize the splits that were taken over from other hosts or copied to replicas.
+
+    There is one line for each combination of process and action.
+    """
     done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for row in rows:
         names = {"read-repair": "read repair", "repair": "background repair", "import": "import"}

@@ -100,10 +100,10 @@ class JobHosts(Hosts):
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
     ) -> dict[str, T | HostError]:
-        """Call `work(host)` for each host (all by default), and return the results by host name.
+        """Call `work(host)` for each host (all by default), and return the results by name.
 
-        A ConnectorError is returned as a HostError in place of that host's result. Any other
-        exception is raised.
+        If a call raises ConnectorError, that host's result is a HostError. Any other exception
+        propagates.
         """
         results: dict[str, T | HostError] = {}
         for name, result in self.each(work, hosts).items():
@@ -116,9 +116,10 @@ class JobHosts(Hosts):
         return results
 
     def ask_each(self, hosts: Iterable[Host], *words: str, **options: Any) -> dict[str, Any]:
-        """Run a command on each host, and return its result or HostError by host name.
+        """Run a command on each host, and return the results keyed by host name.
 
-        Raises HostError if the command fails on every host.
+        If the command fails on a host, that host's result is a HostError. If it fails on every
+        host, HostError is raised.
         """
         results = self.on_all(lambda host: self.ask(host, *words, **options), hosts)
         if all(isinstance(result, HostError) for result in results.values()):
@@ -126,7 +127,7 @@ class JobHosts(Hosts):
         return results
 
     def origins(self, spec: JobSpec) -> list[Host]:
-        """Return the hosts that enqueue a job's splits, skipping any no longer in the inventory."""
+        """Return the hosts that queue a job's splits and are still in the inventory."""
         by_name = {host.name: host for host in self.inventory.hosts}
         return [by_name[name] for name in spec.origins if name in by_name]
 

@@ -35,7 +35,10 @@ def run(*words: object, stdin: str = "", limited: bool = True, **options: Any) -
 
 
 def empty_folder(folder: str, uid: int, gid: int) -> None:
-    """Empty a directory as the given user, so that root never follows a planted symlink."""
+    """Delete a directory's contents as the given user.
+
+    Doing this as root would risk following a malicious symlink.
+    """
     # In a single-user cluster, changing the supplementary groups is not permitted.
     user: dict[str, Any] = {"user": uid, "group": gid, "extra_groups": []}
     options = {} if uid == os.geteuid() else user

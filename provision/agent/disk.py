@@ -1,10 +1,10 @@
-"""Manage a host's dedicated disk, a loop-mounted ext4 image that holds the host's data.
+"""Manage a host's dedicated disk, a loop-mounted ext4 image that holds its data.
 
-FOLDER/disk.img is mounted at FOLDER/disk, and each directory in ON_DISK is a symlink into it. While
-the image is unmounted the links dangle, so no program can start without its data.
+FOLDER/disk.img is mounted at FOLDER/disk, and each directory in ON_DISK is a symlink into that
+mount. While the image is unmounted, the links dangle, so no program can start without its data.
 
-Every step is safe to interrupt and retry. A directory's data is in the image unless FOLDER contains
-a real directory with that name.
+Every step is safe to interrupt and retry, because the location of the data is always clear. If
+FOLDER/NAME is a real directory, it holds the data. Otherwise, the data is in the image.
 """
 
 import fcntl
@@ -33,7 +33,10 @@ run = partial(commands.run, limited=False, close_fds=False)
 
 
 class ManageDisk(Request[None]):
-    """Call a method of `Disk`. `make` and `move` take a `size` in bytes."""
+    """A request to call a method of `Disk` on the host.
+
+    `size` is the disk size in bytes, and is passed to the `make` and `move` methods.
+    """
 
     step: Literal["check", "make", "mount", "move", "remove"]
     size: int | None = None
@@ -102,7 +105,7 @@ class Disk:
             raise
 
     def take_copy(self) -> None:
-        """Atomically replace the image with its copy."""
+        """Atomically replace the disk image with the copy at `self.copy`."""
         sync(self.copy)
         self.copy.replace(self.image)
         sync(self.folder)

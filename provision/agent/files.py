@@ -22,7 +22,7 @@ def sync(path: Path) -> None:
 
 
 def replace(path: Path, text: str, *, durably: bool = True) -> None:
-    """Replace a file atomically. Only its owner can read the new one."""
+    """Replace a file atomically. The new file is readable only by its owner."""
     (new := path.with_name(f".{path.name}.new")).touch(0o600)
     new.write_text(text)
     if durably:

@@ -25,7 +25,11 @@ from provision.agent.records.records import Record, Records
 
 
 class ShellFault(Fault):
-    """A fault defined by shell commands. `do` and `undo` get `look`'s output as $FAULT_BEFORE."""
+    """A fault defined by three shell commands.
+
+    The `look` command runs first, `do` injects the fault, and `undo` heals it. The output of `look`
+    is passed to the other two commands in $FAULT_BEFORE.
+    """
 
     look: str = ":"
     do: str = ":"

@@ -14,10 +14,10 @@ LISTENING = "0A"
 
 
 def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
-    """Return the address, process and working directory of each listener that occupies a port.
+    """Return the address, process and working directory of each listener on a port.
 
-    An exiting process still holds its socket but has no working directory, so we wait for it to go
-    away.
+    A process that is exiting can still hold its socket after it has lost its working directory. In
+    that case, this function waits for the process to finish exiting.
     """
     deadline = time.monotonic() + ENDING_SECONDS
     while True:
@@ -32,7 +32,10 @@ def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
 
 
 def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
-    """Map each listening socket's name in /proc to its address and its owner's UID."""
+    """Return the address and owner UID of each socket that is listening on a port.
+
+    The result is keyed by the socket's name in /proc.
+    """
     number = int.from_bytes(bytes(map(int, address.split("."))), sys.byteorder)
     names = {f"{number:08X}": address, "0" * 8: "0.0.0.0", "0" * 32: "[::]"}  # noqa: S104
     found = {}
@@ -46,7 +49,10 @@ def _sockets(address: str, port: int) -> dict[str, tuple[str, int]]:
 
 
 def _holder(socket: str) -> tuple[str, str] | None:
-    """Return the process that owns a socket and its working directory, or None if not visible."""
+    """Return the process that owns a socket, along with the process's working directory.
+
+    Return None if no visible process owns the socket.
+    """
     for process in processes.all_processes():
         with suppress(OSError):  # it has exited, or belongs to another user
             owner = os.stat(folder := f"/proc/{process.pid}")

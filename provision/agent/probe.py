@@ -15,11 +15,14 @@ TRIES, PAUSE_SECONDS = 7, 0.02
 
 
 class Probe(Request[dict[str, str]]):
-    """Try to connect to all `targets` (ADDRESS:PORT) in parallel, with a timeout of `seconds`.
+    """Try to connect to all `targets` (ADDRESS:PORT) in parallel, without sending data.
 
-    The result maps each target to "" on success, or to an error name such as "ECONNREFUSED". No
-    data is sent. The connections are made as the worker `user`, so that the same firewall rules
-    apply. On a host with no firewall, `cuts` is the directory that lists the blocked connections.
+    The result maps each target to "" on success, or to an error name such as "ECONNREFUSED".
+    `seconds` is the timeout.
+
+    The connections are made as `user`, the workers' account, so they are subject to the same
+    firewall rules as the workers. On a host with no firewall, `cuts` is the directory that lists
+    the blocked connections.
     """
 
     targets: Sequence[str]
@@ -69,10 +72,11 @@ def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int
 
 
 class MeasureRoundTrips(Request[dict[str, float | None]]):
-    """Time TCP handshakes with each ADDRESS:PORT. A refused connection also takes one round trip.
+    """Measure the round-trip time to each target (ADDRESS:PORT) by timing TCP handshakes.
 
-    Return each target's median time in milliseconds, or None if it does not respond within
-    `seconds`.
+    The port does not have to be open, because a refused connection also takes one round trip. The
+    result maps each target to its median time in milliseconds, or to None if the target does not
+    respond within `seconds`.
     """
 
     targets: Sequence[str]

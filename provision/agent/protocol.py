@@ -37,7 +37,11 @@ ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]
 
 
 class RequestError(Exception):
-    """The agent cannot carry out a request. Any other exception is reported as "failed"."""
+    """Raised when the agent cannot carry out a request for a known reason.
+
+    The reply tells the controller which kind of error occurred. All other exceptions are reported
+    with the generic kind "failed".
+    """
 
     def __init__(self, kind: ErrorKind, message: str) -> None:
         super().__init__(message)

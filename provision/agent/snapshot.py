@@ -1,7 +1,8 @@
 """Take snapshots of this host for `fab status` and the dashboard.
 
-This is the only part of the agent that uses the host's other packages. It imports them lazily,
-because the controller also imports this module, and some of them are missing on older hosts.
+This is the only part of the agent that uses the other packages installed on the host. They are
+imported lazily for two reasons: the controller also imports this module, and hosts running an older
+version lack some of the packages.
 """
 
 from __future__ import annotations
@@ -37,10 +38,11 @@ STARTS = 100_000
 
 
 class TakeSnapshots(Request[Any]):
-    """Yield snapshots at an interval of `every` seconds, or just one if `every` is 0.
+    """Yield snapshots of this host, using `every` as the interval in seconds.
 
-    The snapshots describe `job`, or the latest job if it is empty. `format` is the version of the
-    word count command format that the controller uses (see wc/core/versions.py).
+    If `every` is 0, yield a single snapshot. `job` names the job to describe, and defaults to the
+    latest job. `format` is the format version that the controller uses for word count commands (see
+    wc/core/versions.py).
     """
 
     counting: bool
@@ -105,7 +107,10 @@ class Observer:
         }
 
     def _processes(self) -> list[dict[str, Any]]:
-        """Return supervisord's programs with a "usage" key added, or [] if it is not responding."""
+        """Return supervisord's list of programs, adding a "usage" key to each entry.
+
+        Return [] if supervisord is not responding.
+        """
         try:
             infos = supervisord.programs(str(self._folder))
         except OSError:
@@ -151,7 +156,7 @@ class Observer:
             return {"reachable": False, "error": str(error), "job": None}
 
     def _ask_fork_server(self, config: Path) -> bytes:
-        """Fetch the host's state from the fork server. Return b"" if it is unavailable."""
+        """Fetch the host's state from the fork server, or return b"" if the server is down."""
         from wc.cli import fork_client
 
         if not hasattr(fork_client, "begin"):  # an older version
@@ -168,7 +173,10 @@ class Observer:
                 return answer.readline()
 
     def _work(self) -> dict[str, Any] | None:
-        """Return the workers' activity logs, or None on older hosts, which do not keep them."""
+        """Return the workers' activity logs.
+
+        Return None if the host runs an older version that does not keep these logs.
+        """
         with suppress(ImportError):
             from wc.core import work_log
 

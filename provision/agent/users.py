@@ -9,7 +9,11 @@ from provision.agent.protocol import RequestError
 
 
 def ids(user: str) -> tuple[int, int]:
-    """Return a user's UID and GID. In a cluster with a single user, "root" means that user."""
+    """Return a user's UID and GID.
+
+    The name "root" refers to the user running the agent, who may be an ordinary user if the cluster
+    runs without root.
+    """
     if user == "root":
         return os.getuid(), os.getgid()
     try:

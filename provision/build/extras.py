@@ -16,7 +16,10 @@ from provision.build.cache import IN_CHECKOUT, PACKAGES
 
 
 def install_command(extra: str) -> str:
-    """Return a shell command that reinstalls faultline from its original source with ``extra``."""
+    """Return a shell command that installs the optional dependencies named by ``extra``.
+
+    The command reinstalls faultline from the directory or URL that it originally came from.
+    """
     extras = ",".join(sorted({"control", extra}))  # uv removes any extras that are not listed
     return shlex.join([*_installer(), *_requirement(f"[{extras}]")])
 

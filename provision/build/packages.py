@@ -1,7 +1,7 @@
-"""Bundle the packages in a program's `pip` setting for a host's Python version and architecture.
+"""Bundle the packages that are listed in a program's `pip` setting.
 
-Each list of requirements is resolved once and its wheels are cached, so later runs get the same
-versions and work offline.
+Each bundle targets a host's Python version and architecture. A list of requirements is resolved
+only once and its wheels are cached, so later runs install the same versions and work offline.
 """
 
 from __future__ import annotations

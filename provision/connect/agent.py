@@ -114,7 +114,10 @@ def shell_command(folder: str, request: Request[Any]) -> str:
 
 
 def with_own_copy(python: str, folder: str, request: Request[Any]) -> tuple[str, str]:
-    """Return the shell command and stdin that run a request using the controller's agent code."""
+    """Return the shell command and stdin for running a request without an installed agent.
+
+    The controller's own copy of the agent code is sent along with the request.
+    """
     return f"{python} -I -c {shlex.quote(BOOTSTRAP)} {folder}", f"{_sources()}\n{_json(request)}"
 
 

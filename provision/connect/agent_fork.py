@@ -1,8 +1,8 @@
 """Run a local host's agent in a forked process, to avoid Python's startup cost.
 
-Only the command server (faultline/dispatch/command_server.py) does this. Fault timers started by
-these forks inherit the server's command line, so they survive if the user's program is killed by
-name.
+Only the command server (faultline/dispatch/command_server.py) does this. A forked agent may start a
+timer process that heals a fault. The timer inherits the server's command line, so killing the
+user's program by name does not kill the timer.
 """
 
 import io

@@ -87,7 +87,8 @@ class RawResult:
 class Connector(ABC):
     """A thread-safe connection that runs commands on one host as root.
 
-    Any thread may call `close`. In a single-user cluster, "root" means that user.
+    Any thread may call `close`. If the whole cluster runs as a single user, commands run as that
+    user instead of root.
     """
 
     #: Whether hosts share this machine's files, programs and memory.
@@ -198,7 +199,7 @@ class Connector(ABC):
         mode: int = 0o644,
         timeout: float | None = 120,
     ) -> None:
-        """Replace a file atomically, without ever exposing it with looser permissions.
+        """Replace a file atomically, keeping the new content private until `mode` is applied.
 
         If a non-root user can write to the directory, pass that user as `user`. The file is then
         written and owned by that user, so root cannot be tricked into following a symlink. If the

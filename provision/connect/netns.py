@@ -61,7 +61,10 @@ class NetnsConnector(LoopbackConnector):
 
 
 class JoiningConnector(LoopbackConnector):
-    """A connector for rootless hosts that joins the user's namespaces for each command."""
+    """A connector for hosts that were created by a non-root user.
+
+    Each command joins that user's namespaces before it runs.
+    """
 
     has_firewall = has_namespace = True
 

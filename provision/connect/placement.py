@@ -93,10 +93,10 @@ def note(inventory: Inventory) -> str:
 
 
 def remapped_address_error(inventory: Inventory, text: str) -> str:
-    """Return an error message if `text` contains a remapped host address, or "" otherwise.
+    """Return an error message if `text` contains a replaced host address, or "" if not.
 
-    Plain-process hosts use loopback addresses, so traffic to the addresses written in the inventory
-    would leave this machine.
+    Hosts that run as plain processes use loopback addresses in place of the addresses in the
+    inventory. Traffic sent to the original addresses would leave this machine.
     """
     named = re.findall(r"\d+(?:\.\d+){3}", text)
     for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
@@ -119,7 +119,8 @@ def _folders() -> list[str]:
 def _existing(name: str) -> tuple[str, str]:
     """Look up an existing cluster and return its connection type and data directory.
 
-    The directory is only set for plain processes. Both are "" if the cluster does not exist.
+    The directory is "" unless the hosts run as plain processes. Both values are "" if the cluster
+    does not exist.
     """
     for data in filter(_is_ours, _folders()):
         with suppress(OSError):

@@ -43,7 +43,10 @@ class Session:
         self.send(os.fsencode(script(command, None)))
 
     def exit_code(self) -> int | None:
-        """Return the exit code, or None if still running. A lost SSH connection gives 255."""
+        """Return the script's exit code, or None if it is still running.
+
+        The code is 255 if the SSH connection was lost.
+        """
         return self._process.poll()
 
     def send(self, data: bytes) -> None:

@@ -215,9 +215,9 @@ class SshConnector(Connector):
             yield self._result(mark, _after(mark, errors) or b"")[1]
 
     def _result(self, mark: str, errors: bytes) -> tuple[bytes, int]:
-        """Return a command's standard error and exit code.
+        """Extract a command's standard error and exit code from `errors`.
 
-        Raises ConnectionFailed if the code is missing.
+        Raises ConnectionFailed if the connection was lost before the exit code arrived.
         """
         stderr, separator, code = errors.rpartition(f"{mark} ".encode())
         if not separator:
@@ -252,8 +252,8 @@ class SshConnector(Connector):
 class _Connection:
     """A background SSH master connection, shared by all commands on one host.
 
-    It runs FIRST on the host, which exits when this process does, even after a crash. It does not
-    receive Ctrl-C.
+    The connection runs the `FIRST` script on the host. That script ends when this process exits or
+    crashes. Ctrl-C does not interrupt the connection.
     """
 
     def __init__(self, host: Host, known_hosts: Path) -> None:
@@ -348,7 +348,7 @@ def _send(pipe: int, content: bytes) -> None:
 
 
 def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> bytes:
-    """Encode a script and its input in the format that GUARD reads."""
+    """Encode a script and its input for `GUARD`, the wrapper that runs it on the host."""
     encoded = script.encode(errors="surrogateescape")
     header = f"{mark} {len(encoded)} {len(content)} {timeout or 0}\n"
     return header.encode() + encoded + b"\n" + content + b"\n"

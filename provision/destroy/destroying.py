@@ -42,10 +42,12 @@ class NotRemoved(CommandError):
 
 
 def destroy(inventory: Inventory, hosts: list[Host], reporter: Reporter) -> dict[str, StepCounts]:
-    """Remove `hosts` and return the step counts for each. One failure does not stop the rest.
+    """Remove `hosts` and return the step counts for each host.
 
-    Destroying every host in the inventory also removes any orphaned hosts, because no record of
-    them would remain. Raises ProvisionError if another provision or destroy is running.
+    A failure on one host does not stop the others. If `hosts` covers the whole inventory, hosts
+    that were dropped from the inventory earlier are removed too, because there would be no way to
+    find them afterward. Raises ProvisionError if another `fab provision` or `fab destroy` is
+    running.
     """
     with cluster_lock(inventory.cluster.name):
         orphans = _orphans(inventory) if len(hosts) == len(inventory.hosts) else []
@@ -65,7 +67,10 @@ def destroy_orphans(inventory: Inventory, reporter: Reporter) -> dict[str, StepC
 
 
 def _orphans(inventory: Inventory) -> list[Host]:
-    """Find orphaned hosts by reading the roster on each reachable host."""
+    """Find hosts that still belong to the cluster but are no longer in the inventory.
+
+    This reads the list of cluster members stored on each reachable host.
+    """
     with Hosts(inventory) as cluster:
 
         def read(host: Host) -> str:
@@ -82,7 +87,10 @@ def _orphans(inventory: Inventory) -> list[Host]:
 
 
 def _update_rosters(inventory: Inventory, names: bytes) -> None:
-    """Update each host's roster. Unreachable hosts are updated by the next `fab provision`."""
+    """Update the list of cluster members that is stored on each host.
+
+    Unreachable hosts are updated by the next `fab provision`.
+    """
     with Hosts(inventory) as cluster:
 
         def write(host: Host) -> None:

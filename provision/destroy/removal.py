@@ -89,7 +89,7 @@ fi
 
 
 def values(inventory: Inventory, host: Host) -> dict[str, str]:
-    """Return the values for the scripts' `format` fields."""
+    """Return the values that fill the placeholders in the removal scripts."""
     cluster = inventory.cluster.name
     users = [inventory.redis_user]
     if not inventory.workers.user:

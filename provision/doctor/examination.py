@@ -136,7 +136,10 @@ def _on_hosts(
 
 
 def _run_here(command: str) -> tuple[int, str]:
-    """Run a local shell command. Return its exit code and stdout, or stderr if it failed."""
+    """Run a local shell command and return its exit code and output.
+
+    The output is stdout if the command succeeded, and stderr if it failed.
+    """
     done = subprocess.run(
         ["sh", "-c", command], capture_output=True, text=True, check=False, env=ENVIRONMENT
     )

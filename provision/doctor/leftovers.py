@@ -43,8 +43,8 @@ class _Item:
 def leftovers(inventory: Inventory) -> tuple[list[str], list[Leftover]]:
     """Find namespaces, data directories and users that are not in the inventory.
 
-    Return the names of other clusters that are still running, and one Leftover for each remaining
-    cluster.
+    Return two lists. The first names the other clusters that are still running. The second has a
+    Leftover for each stopped cluster, plus one for this cluster if it has unlisted resources.
     """
     by_cluster: dict[str, list[_Item]] = {}
     for item in _items(inventory):

@@ -40,7 +40,11 @@ def refusal(inventory: Inventory) -> str:
 
 
 def command(reason: str, inventory: Inventory, host: Host, request: Request[Any]) -> Command:
-    """Build a command that uses the controller's agent, since the host's may not be ready yet."""
+    """Build a command that runs an agent request on the host.
+
+    The command uses the controller's copy of the agent, because the host's copy may not be ready
+    yet.
+    """
     python, folder = server_commands.python(inventory), inventory.folder(host)
     return Command(reason, *agent.with_own_copy(python, folder, request), timeout=MOVE_SECONDS)
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 
 def exposed_script(folder: str, one_user: bool = False) -> str:
-    """Return a script that prints which of `folder` and its parents non-root users can modify.
+    """Return a script that lists directories that non-root users could tamper with.
 
-    Sticky directories such as /tmp are safe, because users cannot remove root's files from them. In
-    a user namespace the real root has a different UID, so the owner of / is trusted too. If
-    `one_user` is set, only `folder` itself is checked, and it must belong to the current user.
+    The script checks `folder` and its parents. Sticky directories such as /tmp are safe, because
+    users cannot remove root's files from them. The owner of / is trusted like root, because the
+    real root user has a different UID inside a user namespace.
+
+    If `one_user` is set, only `folder` itself is checked, and it must belong to the current user.
     """
     if one_user:
         return f"find {folder} -maxdepth 0 ! -uid $(id -u) -print -o -perm /022 -print"

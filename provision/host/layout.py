@@ -38,7 +38,7 @@ FORMAT = 1
 
 
 def cuts_folder(folder: str) -> str:
-    """Return the directory that records partitions on a host without a firewall."""
+    """Return the directory used to simulate network partitions without a firewall."""
     return f"{folder}/run/cuts"
 
 

@@ -83,11 +83,11 @@ def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) 
 
 
 def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str]:
-    """Remove the hosts' namespaces, killing any processes in them, and return their names.
+    """Remove the hosts' namespaces and return the names of the removed namespaces.
 
-    If `hosts` is None, remove all of the cluster's namespaces, even if they are not in the
-    inventory. The switch is removed along with the last host. Raises ConnectorError if a process
-    cannot be killed.
+    Any processes inside them are killed first. If `hosts` is None, remove all of the cluster's
+    namespaces, even those that are not in the inventory. The virtual switch is removed along with
+    the last host. Raises ConnectorError if a process cannot be killed.
     """
     existing_names = of_cluster(inventory.cluster.name)
     switch = inventory.switch_namespace
@@ -204,7 +204,11 @@ def _is_configured(inventory: Inventory, host: Host, ports: dict[str, dict[str, 
 
 
 def _usable(name: str) -> bool:
-    """Return True if the namespace is mounted. An interrupted `netns add` leaves a plain file."""
+    """Return True if the namespace is mounted.
+
+    Checking that its file exists is not enough, because an interrupted `ip netns add` leaves a
+    plain file behind.
+    """
     return os.path.ismount(NAMESPACES / name)
 
 

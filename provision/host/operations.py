@@ -146,7 +146,8 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
     """Create a cluster's directory and write `kind` to its marker file.
 
-    This also recreates the base directory, in case another cluster has just removed it.
+    This also recreates the shared `base` directory, which may have just been removed along with
+    another cluster.
     """
     for action in marked_folder(facts, path, kind):
         if isinstance(action, Command):
@@ -276,8 +277,8 @@ def unused_environments(
 ) -> Iterator[Action]:
     """Remove Python environments that are not used by any host or process.
 
-    If the facts are stale, every environment except `current` and those in `linked` is a candidate,
-    and the command checks again on the host.
+    If the facts are out of date, assume that any environment other than `current` and those in
+    `linked` may be unused. The removal command checks again on the host before it deletes anything.
     """
     others = facts.environments - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):
@@ -291,9 +292,10 @@ def unused_environments(
 
 
 def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:
-    """Raise PreconditionError if a process from outside `folder` is listening on `port`.
+    """Raise PreconditionError if an unrelated process is listening on `port`.
 
-    `key` is the [redis] setting to mention in the error.
+    A process is unrelated if it is running outside the host's directory, `folder`. `key` is the
+    [redis] setting to mention in the error.
     """
     for number, address, process, directory in facts.listeners:
         if number == port and not f"{directory}/".startswith(f"{folder}/"):

@@ -81,7 +81,7 @@ class Plan:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
 
     def _add_pending(self, names: Sequence[str]) -> None:
-        """Record on the host which programs must restart, before their files change."""
+        """Mark programs as needing a restart. Call this before changing their files."""
         paths = " ".join(f"{self.pending_folder}/{name}" for name in names)
         self.connector.run(f"mkdir -p {self.pending_folder} && touch {paths}")
 

@@ -1,8 +1,11 @@
-"""Redis passwords, which are generated once, shared by all hosts and stored only on the hosts.
+"""Manage the Redis passwords, which are generated once and shared by all hosts.
 
-Facts and the ACL file contain only SHA-256 hashes. An existing password passes through the
-controller only when it must be copied to another host. A new one is generated only if no host has
-it. If hosts disagree, the most common password wins.
+Passwords are stored only on the hosts. The gathered facts and the ACL file contain only SHA-256
+hashes. An existing password passes through the controller only when it must be copied to another
+host.
+
+A new password is generated only if no host has one for that user. If hosts disagree, the most
+common password wins.
 """
 
 from __future__ import annotations
@@ -73,10 +76,10 @@ def majority_hashes(
 
 
 def missing_secrets(hashes: Mapping[str, str], facts: Iterable[Facts]) -> list[str]:
-    """Return the users whose passwords might exist only on an unreachable host.
+    """Return the Redis users whose passwords might exist only on an unreachable host.
 
-    Users that appear in none of the hosts' ACL files are excluded. They were added in this version
-    and have no password yet.
+    A user that is missing from every host's ACL file is not included. Such a user is new in this
+    version of faultline, so it has no password yet.
     """
     files = [fact.redis_users for fact in facts if fact.redis_users]
     existing = frozenset().union(*files) if files else frozenset(USERS)

@@ -1,6 +1,6 @@
-"""The additional files that a host needs in `wait` mode.
+"""Install the additional files that a host needs when `replication = "wait"`.
 
-They configure Sentinel and the Redis launcher (wc/backends/sentinel/start.py).
+These files configure Sentinel and the Redis launcher (wc/backends/sentinel/start.py).
 """
 
 from __future__ import annotations

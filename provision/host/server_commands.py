@@ -25,7 +25,10 @@ def named_server(inventory: Inventory) -> str:
 
 
 def server(inventory: Inventory) -> str:
-    """Return a shell expression for the Redis server's path, which is empty if Redis is unused."""
+    """Return a shell expression for the Redis server's path.
+
+    It expands to an empty string if the cluster does not use Redis.
+    """
     if not inventory.cluster.counting:
         return "''"
     is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
@@ -34,7 +37,10 @@ def server(inventory: Inventory) -> str:
 
 
 def python(inventory: Inventory) -> str:
-    """Return a shell expression for the host's Python path, which is empty if none is found."""
+    """Return a shell expression for the path of the host's Python interpreter.
+
+    It expands to an empty string if no suitable interpreter is found.
+    """
     is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
     if path := inventory.cluster.python:  # root runs it only if other users cannot modify it
         first = [f'$([ -n "$({_unsafe_paths_script(inventory, path)})" ] || echo {path})']

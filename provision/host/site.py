@@ -1,7 +1,8 @@
 """The desired state of a host, expressed as an ordered list of stages.
 
-Each stage turns facts into actions. Facts are refreshed only after installing packages or changing
-the disk. After any other change, they are just marked stale and updated with the pending restarts.
+Each stage examines facts about the host and yields the actions to take. The facts are gathered
+again only after packages are installed or the disk is changed. Any other change just marks the
+facts as stale and records which programs must restart.
 """
 
 from __future__ import annotations
@@ -251,7 +252,7 @@ class Site:
         yield from operations.unused_environments(facts, cluster_folder, current, linked)
 
     def library(self, facts: Facts) -> Iterator[Action]:
-        """Restore any Redis settings changed at runtime, and load the current function library."""
+        """Undo runtime changes to Redis's settings, and load the current function library."""
         if not self.has_redis:
             yield NoOp("no Redis on this host")
             return
@@ -298,7 +299,7 @@ class Site:
         )
 
     def _had_redis(self, facts: Facts) -> bool:
-        """Return True if the host's configuration still lists a Redis on this host."""
+        """Return True if this host runs Redis according to its existing configuration file."""
         servers = [*facts.config.get("servers", ()), *facts.config.get("replicas", ())]
         return any(server["host"] == self.host.name for server in servers)
 

@@ -64,10 +64,12 @@ def fill(
 ) -> str:
     """Expand the placeholders in `text` for one host.
 
-    `addresses` maps the program's hosts to their addresses. `everyone` does the same for the whole
-    cluster and is used for {NAME}. {all:TEXT} expands TEXT for each of the program's hosts and
-    joins the results with commas. {peers:TEXT} is similar, but skips the current host. In both, a
-    bare port is short for {address}:PORT.
+    `addresses` gives the address of each host that runs the program. `everyone` gives the address
+    of every host in the cluster, and is used to expand {NAME}.
+
+    {all:TEXT} expands TEXT once for each host that runs the program, and joins the results with
+    commas. {peers:TEXT} does the same but skips the current host. In both placeholders, a bare port
+    number is short for {address}:PORT.
     """
 
     def fill_for(name: str, part: str) -> str:

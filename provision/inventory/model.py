@@ -1,8 +1,10 @@
 """Load and validate `inventory.toml` before any command runs.
 
 All errors are reported together, so the user can fix them in one pass. The resulting Inventory is
-immutable. Directory, user and namespace names all include the cluster name, and nothing without
-that name is ever removed.
+immutable.
+
+The cluster's name appears in the names of its directories, users and namespaces. faultline only
+removes resources that carry this name.
 """
 
 from __future__ import annotations
@@ -93,7 +95,10 @@ class RepairSettings:
 
 @dataclass(frozen=True)
 class WorkerSettings:
-    """The [workers] table. Streams can scale a host from `per_host` to `max_per_host` workers."""
+    """The [workers] table.
+
+    Each host normally runs `per_host` workers. A streaming job can scale up to `max_per_host`.
+    """
 
     per_host: int
     max_per_host: int
@@ -105,7 +110,10 @@ class WorkerSettings:
 
 @dataclass(frozen=True)
 class JobSettings:
-    """Default job settings. `split_size` is in bytes or "auto", and `adopt_after` in seconds."""
+    """Default job settings.
+
+    `split_size` is a number of bytes or "auto". `adopt_after` is in seconds.
+    """
 
     tokenizer: str
     encoding_errors: str
@@ -163,8 +171,8 @@ class Inventory:
     def redis_hosts(self) -> tuple[Host, ...]:
         """The hosts that run a Redis server.
 
-        This is normally every host, but only the first in single mode, and none if counting is
-        disabled.
+        Normally every host runs one. With `replication = "single"`, only the first host does. The
+        result is empty if word counting is disabled.
         """
         if not self.cluster.counting:
             return ()
@@ -172,10 +180,10 @@ class Inventory:
 
     @property
     def replicas(self) -> tuple[Host, ...]:
-        """The hosts that the replicas are named after.
+        """The hosts that represent the cluster's replicas, one host per replica.
 
-        In crdt mode, every host has a replica. The other modes have a single replica, which may
-        span several servers and is named after the first host.
+        In `crdt` mode, every host has its own replica. The other modes have a single replica, which
+        is named after the first host even if it spans several servers.
         """
         return self.redis_hosts if self.redis.replication == "crdt" else self.redis_hosts[:1]
 

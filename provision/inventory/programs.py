@@ -43,7 +43,10 @@ SERVERS = ("redis", "sentinel")
 
 @dataclass(frozen=True)
 class Role:
-    """A program's unexpanded commands for one host. `init` and `ready` may be empty."""
+    """A program's commands for one host, before their placeholders are expanded.
+
+    `init` and `ready` may be empty.
+    """
 
     host: str
     command: str

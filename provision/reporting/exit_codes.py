@@ -110,7 +110,10 @@ def handle_interruptions() -> None:
 
 @contextmanager
 def expected() -> Iterator[None]:
-    """Turn every error into a CommandError, unless FAULTLINE_DEBUG=1 asks for its traceback."""
+    """Convert any exception raised in the block to a CommandError.
+
+    If FAULTLINE_DEBUG=1 is set, the original exception propagates so that its traceback is shown.
+    """
     try:
         yield
     except Exception as error:

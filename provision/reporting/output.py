@@ -97,7 +97,11 @@ def folded(line: str, width: int) -> str:
 
 
 class _Stdout(io.FileIO):
-    """Raises SystemExit(BROKEN_PIPE) instead of BrokenPipeError; later writes go to /dev/null."""
+    """A standard output stream that exits quietly when its pipe is closed.
+
+    It raises SystemExit(BROKEN_PIPE) instead of BrokenPipeError, and sends later writes to
+    /dev/null.
+    """
 
     unread = False
 
@@ -113,7 +117,10 @@ class _Stdout(io.FileIO):
 
 
 def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
-    """Escape a character that the locale cannot encode, but pass raw file name bytes through."""
+    """Escape a character that the locale cannot encode.
+
+    Undecodable bytes from file names are written unchanged.
+    """
     assert isinstance(error, UnicodeEncodeError)  # noqa: S101 - narrows the type
     character = error.object[error.start]
     is_byte = "\udc80" <= character <= "\udcff"

@@ -22,7 +22,10 @@ def code_of(result: AnyResult) -> int:
 
 
 class Printer(Listener):
-    """The listener for the command line. With ``as_json``, progress goes to standard error."""
+    """Prints an operation's progress and result on the command line.
+
+    If ``as_json`` is set, progress goes to standard error.
+    """
 
     def __init__(self, *, as_json: bool = False) -> None:
         self.out, self.is_person = sys.stderr if as_json else sys.stdout, not as_json

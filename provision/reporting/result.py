@@ -77,7 +77,10 @@ class Listener:
     def live(
         self, display: Callable[[TextIO], AbstractContextManager[Callable[[T], None]]]
     ) -> AbstractContextManager[Callable[[T], None]]:
-        """Yield a function that redraws ``display``, or does nothing without an output stream."""
+        """Yield a function that redraws ``display``.
+
+        The function does nothing if this listener has no output stream.
+        """
         return display(self.out) if self.out else nullcontext(lambda _: None)
 
 

@@ -17,7 +17,11 @@ from provision.own_namespaces import is_only_user
 
 @contextmanager
 def acting_as_owner(path: Path) -> Iterator[None]:
-    """If running as root, temporarily switch to the first non-root owner along `path`."""
+    """If running as root, act as the user who controls `path` during the block.
+
+    Starting from /, find the first path component that root does not own, and switch to its owner.
+    Do nothing if root owns every component.
+    """
     if (owner := other_owner(path)) is None:
         yield
         return

@@ -48,7 +48,7 @@ class Claim(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """The result of counting a split, along with the ID of its queue ``entry``."""
+    """The result of counting a split. ``entry`` is the split's ID in the queue."""
 
     seq: int
     entry: str

@@ -1,8 +1,8 @@
 """Query all replicas in parallel and monitor their health.
 
-Once one replica has responded, the others get a short grace period. Any replica that misses it is
-treated as unavailable, although it may still receive the call. This way, a partition delays a
-process only once rather than on every split.
+Once one replica has responded, the others have a short grace period in which to respond. A replica
+that takes longer is marked as unavailable, although it may still receive the call. Later calls skip
+unavailable replicas, so a partition delays a process only once rather than on every split.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class ReplicaSet:
         self.ask_all(lambda replica: replica.client.ping())
 
     def available(self) -> list[Replica]:
-        """Return the replicas whose breaker is closed."""
+        """Return the replicas that are not blocked by their circuit breakers."""
         return [replica for replica in self.all if replica.available()]
 
     def failure_reasons(self) -> dict[str, str]:

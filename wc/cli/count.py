@@ -15,8 +15,9 @@ from wc.text.tokenizers import compose
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
     """Return the count of each word in ``words``, or 0 if the word does not occur.
 
-    The counts come from the published sorted set if it is up to date or the job has no deltas. If
-    only the most frequent words were published, the rest are looked up in the deltas.
+    The published totals are used if they are up to date, or if the job does not store per-split
+    counts. These totals may cover only the most frequent words. Any remaining words are looked up
+    in the per-split counts.
     """
     status = store.status(spec.origins)
     # Words are stored in NFC form, but a terminal may send accents as combining characters.

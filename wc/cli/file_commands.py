@@ -129,7 +129,10 @@ def _sample(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
-    """Let manual-repair jobs adopt splits from unreachable hosts, and return the jobs' names."""
+    """Allow jobs that use manual repair to take over the splits of unreachable hosts.
+
+    Return the names of the affected jobs.
+    """
     allowed = []
     for job, origins in _request(sys.stdin.read()).items():
         folder = JobFolder(cfg.jobs / job)
@@ -167,7 +170,7 @@ def _files(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _revise(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Prepare the next revision of this host's manifest."""
+    """Prepare the next revision of this host's input file list."""
     gc.disable()
     request = _request(sys.stdin.read(), "revision", "retracted", "files")
     folder = JobFolder(cfg.jobs / options.job)

@@ -24,10 +24,13 @@ FRESH_SECONDS = 1.5
 
 
 def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
-    """Yield progress records (wc/replication/progress.py) until the job finishes on this host.
+    """Yield progress records until the job finishes on this host.
 
-    The phase is "waiting" until there is progress to report, and "unreachable" (with an error)
-    while Redis is not responding. In the last record, it is "done" (with the outcome) or "deleted".
+    Each record has a phase (see wc/replication/progress.py). The phase is "waiting" until there is
+    progress to report. While Redis is not responding, the phase is "unreachable" and the record
+    includes the error. The final phase is "done" or "deleted", and a "done" record includes the
+    job's outcome.
+
     Raises FileNotFoundError if the job was not submitted to this host.
     """
     folder = JobFolder(config.jobs / job)

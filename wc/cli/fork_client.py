@@ -26,7 +26,10 @@ def socket_path(config: str) -> str:
 
 
 def identity(user: int, environment: str) -> bytes:
-    """Encode the user, Python environment and format version, which must match on both ends."""
+    """Encode the user, Python environment and format version as a byte string.
+
+    A client can use the fork server only if both produce the same string.
+    """
     return os.fsencode(f"{user} {os.path.realpath(environment)} {FORMAT}")
 
 

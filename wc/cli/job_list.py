@@ -27,7 +27,10 @@ def job_list(config: Config, replica: Replica) -> dict[str, Any]:
 
 
 def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:
-    """Return the number and total size of this host's input files, or zeros without a manifest."""
+    """Return the number and total size of this host's input files.
+
+    Both values are 0 if the job has no input file list on this host.
+    """
     if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]
     try:

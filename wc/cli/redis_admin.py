@@ -47,10 +47,10 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
 
 
 def load(config: Config, wait_seconds: float) -> dict[str, Any]:
-    """Load the function library if its version differs, and save it to disk.
+    """Load and save the function library, unless Redis already has this version.
 
-    A read-only server receives the library from its primary. Raises Unavailable if the local server
-    still does not have it after ``wait_seconds``.
+    A read-only server receives the library from its primary. Raises Unavailable if the library is
+    still missing from the local server after ``wait_seconds``.
     """
     deadline, changed = time.monotonic() + wait_seconds, False
     while True:
@@ -92,11 +92,12 @@ def primary(config: Config) -> dict[str, Any]:
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
-    """Save the data in the format that Redis will load after restarting with ``durability``.
+    """Save Redis's data in the format required by the new ``durability`` setting.
 
-    In append-only mode, Redis ignores checkpoints and starts empty if the append-only file is
-    missing, so the old process has to write that file first. Returns {"kept": False} if Redis is
-    down. Raises Unavailable on timeout.
+    Call this before restarting Redis. In append-only mode, Redis ignores checkpoints and starts
+    empty if the append-only file is missing, so the running server must write that file first.
+
+    Returns {"kept": False} if Redis is down. Raises Unavailable on timeout.
     """
     # If Redis comes up after this check, all of its data is already on disk.
     replica, was_up = own_server(config, "admin"), check(config)["ping"]
@@ -123,11 +124,13 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
 def convert(
     config: Config, durability: str, server: list[str], user: str, wait_seconds: float
 ) -> dict[str, Any]:
-    """Like `keep`, but temporarily start Redis with its previous configuration if it is down.
+    """Save Redis's data in the format required by ``durability``, even if Redis is down.
 
-    If Redis started directly with the new ``durability``, it would be empty and would eventually
-    overwrite its data. ``server`` is the previous command line, which is run as ``user``. If Redis
-    does not start, this raises Unavailable without changing anything.
+    Unlike `keep`, this temporarily starts a stopped server with its previous configuration. With
+    the new configuration, Redis would start empty and eventually overwrite its saved data.
+
+    ``server`` is the previous command line, which is run as ``user``. If Redis does not start, this
+    raises Unavailable without changing anything.
     """
     answer = keep(config, durability, wait_seconds)
     if answer["kept"]:

@@ -123,7 +123,10 @@ def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Read {origin: dots} from standard input and return the dots that cannot be retracted here."""
+    """Return the requested splits that this host cannot retract.
+
+    The request is read from standard input, and maps host names to lists of split numbers.
+    """
     replicas, archive = ReplicaSet(cfg, "driver"), Archive(cfg.jobs / options.job)
     lacks = {
         origin: unretractable_splits(replicas, options.job, origin, seqs, archive)
@@ -174,7 +177,10 @@ def _windows(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
-    """List the inputs that a stream has dropped on this host, as [path, offset, times]."""
+    """List the inputs that a stream has dropped on this host.
+
+    Each row has the form [path, offset, number of times dropped].
+    """
     manifest = JobFolder(cfg.jobs / options.job).manifest()
     if not isinstance(manifest, StreamManifest):
         return {"dropped": []}
@@ -185,7 +191,10 @@ def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _snapshot(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return this replica's top words and a bitmap of its applied splits for each origin."""
+    """Return this replica's most frequent words and the splits that it has applied.
+
+    The splits are given as one bitmap per host.
+    """
     replica = own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
     store = replica.job(spec.name)
@@ -264,7 +273,11 @@ def _deleted(cfg: Config, replica: Replica) -> list[str]:
 
 
 def _delete(cfg: Config, _: argparse.Namespace) -> Answer:
-    """Read {name: origins} from standard input and delete those jobs on this host."""
+    """Delete the requested jobs on this host.
+
+    The request is read from standard input, and maps each job's name to the hosts that queue its
+    splits.
+    """
     tombstones = json.load(sys.stdin)
     for name in tombstones:
         with suppress(SpecError):

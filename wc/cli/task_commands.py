@@ -36,8 +36,8 @@ EXPECTED_ERRORS = (AppError, BadInput, OSError, ValueError, LookupError, Unavail
 class OutputRequest(msgspec.Struct):
     """The request that map-reduce commands read from standard input.
 
-    ``publishes`` is True if a host publishes the output instead of the controller. ``job`` is the
-    name of the job that runs the reduce tasks.
+    ``publishes`` is True if the output is published by a host rather than by the controller.
+    ``job`` is the name of the job that runs the reduce tasks.
     """
 
     tasks: Tasks
@@ -57,9 +57,10 @@ def _discard_output() -> Iterator[None]:
 
 
 def _begin(_: Config, __: argparse.Namespace) -> Answer:
-    """Load the app and create the intermediate directory.
+    """Load the map-reduce app and create the directory for intermediate files.
 
-    The response gives the app's reader and whether the directory already existed ("known").
+    The response says which input reader the app uses. Its "known" field is true if the directory
+    already existed.
     """
     request = _request()
     job = job_of(request.tasks, {})

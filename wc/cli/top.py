@@ -12,9 +12,9 @@ from wc.replication.merged_view import View
 def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
     """Return the ``limit`` most frequent words, or all words if ``limit`` is 0.
 
-    Words are sorted by count and then by word, both descending. The published sorted set is used if
-    it is up to date and large enough, or if the job has no deltas. Otherwise, for example while the
-    job is running, the deltas are added up.
+    Words are sorted by count and then by word, both descending. The published totals are used if
+    they are up to date and contain enough words, or if the job does not store per-split counts.
+    Otherwise, the per-split counts are added up, as happens while the job is running.
     """
     status = store.status(spec.origins)
     published = status.published == status.digest and _has_top(store, spec, limit)

@@ -32,12 +32,12 @@ class Config(msgspec.Struct, frozen=True):
 
     - ``repair_interval_seconds``, ``checkpoint_seconds``: 0 disables the feature.
     - ``checkpoint_by_cost``: whether to delay expensive checkpoints beyond ``checkpoint_seconds``.
-    - ``data``: the host's data directory, or None if it only has the ``jobs`` directory.
+    - ``data``: the host's data directory, or None if the host only has a ``jobs`` directory.
     - ``replication``: the replication mode.
 
-    In most modes, each entry in ``replicas`` is a single server. In the other modes, several
-    ``servers`` form one replica, which is named after the first host. If there are ``sentinels``,
-    they track which server is the primary.
+    In the `crdt` and `single` modes, each entry in ``replicas`` is one server. In the `wait` and
+    `raft` modes, several ``servers`` form one replica, which is named after the first host. If
+    there are ``sentinels``, they track which server is the primary.
     """
 
     cluster: str

@@ -46,7 +46,11 @@ def serve(
 
 
 def _reap(*_: object) -> None:
-    """Reap exited children. With SIG_IGN, their CPU time would not be accounted for."""
+    """Reap child processes that have exited.
+
+    Ignoring SIGCHLD would also reap them, but their CPU time would then be missing from this
+    process's resource usage.
+    """
     with suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass

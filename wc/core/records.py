@@ -10,7 +10,7 @@ from typing import Any, NotRequired, TypedDict
 
 
 class OriginFacts(TypedDict):
-    """The state of one origin's splits on a replica. See OriginStatus in wc/crdt/status.py."""
+    """The state of one host's splits on a replica. See OriginStatus in wc/crdt/status.py."""
 
     total: int | None
     applied: int
@@ -39,12 +39,12 @@ class StreamFacts(TypedDict):
 class JobFacts(TypedDict):
     """The state of a job, according to one host's replica and driver.
 
-    - ``dead``: the failed splits, as {dot: {"error": message}}.
+    - ``dead``: the failed splits, as {split ID: {"error": message}}.
     - ``extent``: how many words are published (wc/backends/api.py).
     - ``troubles``: why the driver or workers are waiting.
-    - ``dots``: a bitmap of each origin's applied or retracted dots, zlib-compressed and
-      Base64-encoded.
-    - ``earlier_dots``: the same bitmaps from a slightly earlier reading.
+    - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. The
+      bitmaps are zlib-compressed and Base64-encoded.
+    - ``earlier_dots``: the same bitmaps, read slightly earlier.
     """
 
     name: str
@@ -144,18 +144,19 @@ class Side(TypedDict):
 class RepairResult(TypedDict):
     """The result of a read repair.
 
-    - ``compared``: the number of dots compared.
-    - ``missing``, ``copied``: the number of dots found missing and copied, summed over replicas.
-    - ``left``: the number of dots that are still missing from the targets.
-    - ``lost``: the number of dots whose counts a replica had lost.
+    - ``compared``: the number of splits compared.
+    - ``missing``, ``copied``: how many splits were missing and how many were copied, across all
+      replicas.
+    - ``left``: the number of splits that are still missing from the target replicas.
+    - ``lost``: the number of splits whose counts a replica had lost.
     - ``uncounted``: the number of splits that are not on any replica yet.
-    - ``converged``: all replicas responded with the same digest, and nothing needs recounting.
-    - ``agreed``: all sources and targets responded with the same digest.
+    - ``converged``: whether all replicas reported the same digest and nothing needs recounting.
+    - ``agreed``: whether all source and target replicas reported the same digest.
     - ``refused``: the replicas that returned an error, as {replica: reason}.
-    - ``disputed``: dots whose counts differ between replicas, as "JOB ORIGIN/seq".
-    - ``disputed_bases``: disputes that involve compacted dots, as {"job", "origin", "input"}.
-    - ``before``, ``after``: {job: {replica: Side}} for the most recent jobs that differed, or for
-      the latest job if none did.
+    - ``disputed``: splits whose counts differ between replicas, as "JOB ORIGIN/seq".
+    - ``disputed_bases``: differences that involve compacted splits, as {"job", "origin", "input"}.
+    - ``before``, ``after``: summaries of the replicas, as {job: {replica: Side}}. They cover the
+      most recent jobs whose replicas differed, or the latest job if there were no differences.
     """
 
     jobs: list[str]
@@ -182,8 +183,9 @@ class RepairResult(TypedDict):
 class Words(TypedDict):
     """Words and their counts, read from one host's replica.
 
-    ``applied`` and ``total`` count splits, excluding retracted splits. ``total`` is None until all
-    manifests are sealed.
+    ``applied`` is the number of splits included so far, and ``total`` is the number of splits in
+    the job. Both exclude retracted splits. ``total`` is None until every host has finalized its
+    input file list.
     """
 
     job: str

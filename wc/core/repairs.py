@@ -1,4 +1,7 @@
-"""A per-host log of which processes copied or adopted a job's splits, used only for reporting."""
+"""A per-host log of the splits that each process has copied or taken over for a job.
+
+The log is used only for reporting.
+"""
 
 from __future__ import annotations
 

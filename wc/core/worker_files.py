@@ -27,8 +27,8 @@ def write(jobs: Path, worker: str, pid: int) -> None:
 def take_temporary_folder(jobs: Path, worker: str) -> None:
     """Empty the worker's temporary directory and point TMPDIR at it.
 
-    This cleans up after a killed worker the next time it starts. TMPDIR is left unchanged if the
-    path is longer than MAX_PATH_BYTES or the disk is full.
+    This removes any files that were left behind when the worker was last killed. TMPDIR is left
+    unchanged if the path is longer than MAX_PATH_BYTES or the disk is full.
     """
     folder = jobs / FOLDER / f"{worker}.tmp"
     shutil.rmtree(folder, ignore_errors=True)

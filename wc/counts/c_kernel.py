@@ -72,7 +72,10 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
 
 
 def _pack_composed(table: _kernel.Table, name: str) -> bytes:
-    """Normalize a table's words according to a newer whitespace tokenizer, then pack it."""
+    """Normalize the words in `table` and return the packed counts.
+
+    `name` selects the tokenizer whose rules apply, such as `whitespace-2`.
+    """
     packed, unusual = table.pack_with_unusual()
     if not (changed := changed_words(unusual, name)):
         return packed
@@ -101,7 +104,10 @@ def _count_letters(table: _kernel.Table, pieces: Iterable[bytes], name: str) -> 
 
 
 def _cut_runs(table: _kernel.Table, wide: _kernel.Table, name: str) -> None:
-    """Split the runs in `wide` into words and add them to `table`, weighted by run count."""
+    """Split the non-ASCII strings in `wide` into words, and add the words to `table`.
+
+    If a string occurred n times, each of its words is counted n times.
+    """
     first = 0
     while True:
         first, rows = wide.rows(first, ROWS)

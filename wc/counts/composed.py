@@ -1,7 +1,7 @@
-"""Apply the newer whitespace tokenizers' rules to words that have already been split.
+"""Normalize words for version 2 and later of the `whitespace` tokenizer.
 
-For speed, the kernels split raw bytes and then reprocess the few distinct words that need
-normalizing. See wc/text/tokenizers.py for the rules.
+For speed, the counting code first splits the raw bytes into words, and then reprocesses the few
+distinct words that need normalizing. See wc/text/tokenizers.py for the rules.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from wc.text.tokenizers import tokenizer
 
 
 def changed_words(text: str, name: str) -> dict[str, list[str]]:
-    """Map each word that the named tokenizer might change to its replacement words.
+    """Find the words in ``text`` that the tokenizer ``name`` might normalize or split.
 
-    ``text`` contains one word per line.
+    ``text`` contains one word per line. Return a dict that maps each affected word to the list of
+    words that replace it.
     """
     if _is_unchanged(text):
         return {}

@@ -1,7 +1,9 @@
-"""Compress deltas from large jobs for storage on replicas and in archives.
+"""Compress deltas (the packed counts of each split) so that large jobs use less space.
 
-The original checksum stays at the same offset, so compression does not affect digests. A second
-checksum detects corruption without decompressing. See docs/formats.md for the layout.
+Compressed deltas are stored on replicas and in archives. Each one keeps its original checksum at
+the same offset, so compression does not affect a replica's digest. A second checksum covers the
+compressed data, so corruption can be detected without decompressing it. See docs/formats.md for the
+layout.
 """
 
 from __future__ import annotations
@@ -54,7 +56,7 @@ def is_damaged(stored: bytes) -> bool:
 
 
 def _is_valid_compressed(stored: bytes) -> bool:
-    """Return True if the data is a compressed delta with a valid outer checksum."""
+    """Return True if the data is compressed and the compressed bytes match their checksum."""
     if not stored.startswith(MAGIC):
         return False
     checksum, frame = stored[len(MAGIC) : delta.BODY_START], memoryview(stored)[FRAME_START:]

@@ -42,7 +42,11 @@ class DeltaError(ValueError):
 
 @dataclass(frozen=True)
 class Header:
-    """A delta's header, with the distinct and total word counts and the column widths in bytes."""
+    """The header of a split's packed counts.
+
+    It gives the number of distinct words, the total number of words, and the width of each column
+    in bytes.
+    """
 
     words: int
     total: int
@@ -181,8 +185,9 @@ def word_hash(word: bytes) -> int:
 def word_hashes(words: Iterable[bytes]) -> list[int]:
     """Return the `word_hash` of each word.
 
-    The hash multiplies two integers and folds the 128-bit product, as in Wang Yi's wyhash.
-    Everything is inlined because this is the hot spot when processing a large delta.
+    The hash multiplies two integers and combines the two halves of the 128-bit product, as in Wang
+    Yi's wyhash. Everything is inlined because this is the hot spot when there are many words to
+    process.
     """
     from_bytes, two_numbers = int.from_bytes, _TWO_NUMBERS.unpack_from
     k0, k1, low_64 = _K0, _K1, _MAX_64

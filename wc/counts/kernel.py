@@ -1,8 +1,9 @@
 """Define the counting kernel interface and select an implementation.
 
-A kernel turns a byte stream into a delta (`count`) and sums deltas (`Tally`). The delta encoding is
-canonical, so all kernels produce identical output and hosts with different kernels can share a job.
-Always import from this module rather than from a specific kernel.
+A kernel provides `count`, which turns a byte stream into encoded word counts (a delta), and
+`Tally`, which adds up deltas. The encoding is canonical, so all kernels produce identical output
+and hosts with different kernels can share a job. Always import from this module rather than from a
+specific kernel.
 """
 
 import importlib
@@ -55,7 +56,10 @@ class Tally(Protocol):
         """Return a new tally with the k most frequent words, or all words if k is 0."""
 
     def items(self) -> Iterable[tuple[str, int]]:
-        """Yield (word, count) pairs in any order. Do not modify or pack while iterating."""
+        """Yield (word, count) pairs in any order.
+
+        Do not modify the tally or call `pack` while iterating.
+        """
 
     def parts(self, most: int, /) -> Iterable[list[int | bytes]]:
         """Yield chunks of up to ``most`` words, as [count, word, count, word, ...].
@@ -94,9 +98,11 @@ class Kernel(Protocol):
         """Count the words in a stream of UTF-8 chunks and return them as a delta.
 
         Chunks may end in the middle of a character. `errors` is "strict" or "replace", as in
-        `bytes.decode`. Memory use is bounded by the largest chunk, the vocabulary and the longest
-        word. For tweets-csv, the last of these is the longest record, and for letters, it is the
-        longest run of letters and non-ASCII characters.
+        `bytes.decode`.
+
+        Memory use is bounded by the largest chunk, the vocabulary and the tokenizer's buffer. The
+        buffer normally holds one word. The "tweets-csv" tokenizer buffers a whole record, and
+        "letters" buffers a whole run of letters and non-ASCII characters.
 
         Raises BadEncoding, WordTooLong or BadRecord for bad input, and ValueError for an unknown
         tokenizer. Exceptions from `pieces` are propagated.

@@ -91,9 +91,10 @@ class _Words:
         return int.from_bytes(self._read(start, start + self._width), "little")
 
     def find(self, target: tuple[int, bytes], low: int, before: int) -> int:
-        """Return the index of the first word at or after ``low`` that is >= ``target``.
+        """Return the index of the first word that does not sort before ``target``.
 
-        ``target`` is a (hash, word) pair, and ``before`` is the hash of the word preceding ``low``.
+        ``target`` is a (hash, word) pair. The search starts at index ``low``, and ``before`` is the
+        hash of the word just before that index.
         """
         high, behind = self.number, HASHES
         for guess in counting():

@@ -1,4 +1,4 @@
-"""Track which of an origin's dots (split IDs) a replica holds, and compute their digests."""
+"""Track which splits a replica holds from each host, and compute their digests."""
 
 from __future__ import annotations
 
@@ -13,10 +13,13 @@ from wc.crdt.status import NO_DIGEST
 
 @dataclass(frozen=True)
 class DotSets:
-    """The state of one origin's dots (split IDs) on one replica.
+    """A replica's record of the splits that came from one host.
 
-    ``applied`` (P) and ``retracted`` (N) are bitmaps. The base is the sum of dots 1..``through``,
-    minus the retracted dots in ``excluded``. ``base_digest`` covers that whole range.
+    ``applied`` and ``retracted`` are bitmaps of split numbers (the CRDT's P and N sets).
+
+    Compaction combines the counts of splits 1 to ``through`` into a single sum, called the base.
+    The retracted splits in ``excluded`` are left out of that sum, but ``base_digest`` still covers
+    them.
     """
 
     applied: bytes = b""
@@ -27,19 +30,19 @@ class DotSets:
 
     @property
     def base(self) -> tuple[int, bytes, str]:
-        """A tuple that identifies the base. Bases with equal tuples contain the same counts."""
+        """A tuple that identifies the compacted counts. Equal tuples mean equal counts."""
         return self.through, self.excluded, self.base_digest
 
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
-        """Return the subset of ``seqs`` that is applied but not yet compacted into the base."""
+        """Return the splits in ``seqs`` that have been applied but not yet compacted."""
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
 
 
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
-    """Work out which dots are safe to compact.
+    """Work out which splits are safe to compact, and return (n, bitmap).
 
-    Return the highest n such that every replica has applied dots 1..n, and a bitmap of the dots in
-    that range that every replica has retracted. The retracted counts will never be needed again.
+    n is the highest number such that every replica has applied splits 1 to n. The bitmap marks the
+    splits in that range that every replica has retracted. Their counts will never be needed again.
     """
     through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
     retracted = bitmap.intersection([dots.retracted for dots in replicas])
@@ -47,7 +50,7 @@ def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
 
 
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:
-    """Compute an applied dot's contribution to the digest. This must match merge.lua."""
+    """Compute an applied split's contribution to the digest. This must match merge.lua."""
     text = f"{origin}/{seq}/".encode() + delta.checksum(packed)
     return sha1(text, usedforsecurity=False).hexdigest()
 

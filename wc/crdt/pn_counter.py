@@ -31,7 +31,7 @@ class Dot(NamedTuple):
 
 
 class Conflict(ValueError):
-    """Two states have different counts for the same dot, so they counted different input."""
+    """Two states disagree about a split's counts, which means that their input differed."""
 
 
 @dataclass(frozen=True)
@@ -49,13 +49,13 @@ class PNCounter:
         return PNCounter({**self.positive, **other.positive}, self.negative | other.negative)
 
     def __le__(self, other: PNCounter) -> bool:
-        """Return True if ``other`` contains every dot in this state."""
+        """Return True if ``other`` contains every split and retraction in this state."""
         return self.positive.keys() <= other.positive.keys() and self.negative <= other.negative
 
     def value(self) -> dict[str, int]:
         """Return the count for each word.
 
-        Counts are never negative, because retracting a dot only cancels what that dot added.
+        Counts are never negative, because retracting a split only cancels what that split added.
         """
         total: Counter[str] = Counter()
         for dot, counts in self.positive.items():
@@ -70,5 +70,8 @@ def apply(dot: Dot, counts: Mapping[str, int]) -> PNCounter:
 
 
 def retract(dot: Dot) -> PNCounter:
-    """Return the delta that retracts a split. It may be merged before the split's counts."""
+    """Return the delta that retracts a split.
+
+    It is safe to merge this delta before the split's counts have arrived.
+    """
     return PNCounter({}, frozenset([dot]))

@@ -1,4 +1,4 @@
-"""Parse a job's per-origin status on a replica, as returned by the wc_status Redis function."""
+"""Parse a job's status, as reported by the `wc_status` Redis function on a replica."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ NO_DIGEST = "0" * 40
 
 @dataclass(frozen=True)
 class OriginStatus:
-    """The state of one origin's splits on one replica.
+    """The state of one host's splits on one replica.
 
-    Most fields are simple dot counts. The rest are:
+    Most fields give the number of splits in a particular state. The other fields are:
 
-    - ``total``: the number of splits in the manifest, or None until it is sealed.
+    - ``total``: the number of splits in the manifest, or None until the manifest is sealed (marked
+      as fully enqueued).
     - ``revision``: the sealed manifest's revision.
     - ``retracted_total``: the number of splits that the sealed manifest retracts.
     - ``high``: the highest sequence number enqueued on this replica.
     - ``copied_revision``: the revision of the stored manifest, or -1 if there is none.
-    - ``through``: the last dot covered by the base.
-    - ``lost``: the number of applied or retracted dots whose counts are missing.
+    - ``through``: the sequence number of the last compacted split.
+    - ``lost``: the number of applied or retracted splits whose counts are missing.
     """
 
     total: int | None
@@ -39,7 +40,7 @@ class OriginStatus:
 
     @property
     def live_total(self) -> int | None:
-        """The number of unretracted splits, or None until the manifest is sealed."""
+        """The number of splits, excluding retracted ones, or None if it is not yet known."""
         return None if self.total is None else self.total - self.retracted_total
 
     @property
@@ -49,7 +50,10 @@ class OriginStatus:
 
     @property
     def unsettled(self) -> int:
-        """The number of splits in the sealed manifest that are not applied, dead or retracted."""
+        """The number of outstanding splits, or 0 if the total is not yet known.
+
+        A split is outstanding until it is applied, is retracted or fails permanently.
+        """
         done = self.applied - self.lost + self.dead + self.retracted_unapplied
         return max(0, (self.total or 0) - done)
 
@@ -65,7 +69,7 @@ class OriginStatus:
 class JobStatus:
     """The state of a job on one replica.
 
-    ``attempts`` maps each origin to the number of times its failed splits have been retried.
+    ``attempts`` records, for each host, how many times its failed splits have been retried.
     """
 
     origins: dict[str, OriginStatus]
@@ -109,9 +113,9 @@ class JobStatus:
 
     @property
     def digest(self) -> str:
-        """The combined digest for all origins.
+        """The combined digest of the splits from all hosts.
 
-        Two replicas have the same digest if they have applied and retracted the same dots and
+        Two replicas have the same digest if they have applied and retracted the same splits and
         neither has lost any counts.
         """
         return ",".join(

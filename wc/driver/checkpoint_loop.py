@@ -35,10 +35,11 @@ BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 
 class CheckpointLoop(threading.Thread):
-    """Takes a checkpoint ``checkpoint_seconds`` after the first unsaved change.
+    """Takes a checkpoint when a change has been unsaved for ``checkpoint_seconds``.
 
-    The checkpoint is postponed while the driver is publishing. With ``checkpoint_by_cost``,
-    checkpoints are also spaced out so that they take at most TIME_FRACTION of the time.
+    The checkpoint is postponed while the driver is publishing counts. If ``checkpoint_by_cost`` is
+    set, checkpoints are also spaced out so that the share of time spent on them stays within
+    TIME_FRACTION.
     """
 
     def __init__(

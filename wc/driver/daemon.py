@@ -167,7 +167,7 @@ class Driver:
         return any(run.publishing for _, run in list(self._running.values()))
 
     def _delete(self) -> None:
-        """Apply job deletions from other hosts."""
+        """Delete the local copies of jobs that were deleted on other hosts."""
         try:
             self._deletion.run()
         except OSError as error:

@@ -1,9 +1,9 @@
 """The driver's reconciliation loop for a single job.
 
 The driver registers the job and enqueues its host's splits through an outbox. It then polls until
-every dot is settled, the replicas agree and the counts are published locally. Each iteration
-inspects the replicas and performs whichever steps are outstanding, so the same loop starts a job,
-resumes it after a driver crash and restores data that Redis has lost.
+no splits are outstanding, the replicas agree and the counts are published locally. Each iteration
+inspects the replicas and performs whichever steps remain. The same loop can therefore start a job,
+resume it after a driver crash and restore data that Redis has lost.
 
 The driver also adopts the splits of unreachable hosts (queueing/adoption.py). The job can then
 finish without those hosts, and their replicas catch up later.
@@ -222,7 +222,7 @@ class JobRun:
         return status
 
     def _register(self) -> None:
-        """Register the job and copy this host's manifest to every replica that is missing them."""
+        """Ensure that every replica knows about the job and has this host's manifest."""
 
         def inform(replica: Replica) -> None:
             if replica.name not in self._informed or (
@@ -240,8 +240,8 @@ class JobRun:
     def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
         """Enqueue as many splits as will fit, and return True once all are enqueued.
 
-        At that point the manifest is sealed. It is resealed every round in case a replica has lost
-        the seal.
+        The final number of splits is then recorded on the replicas. It is recorded again
+        periodically, in case a replica has lost it.
         """
         origin = status.origins[outbox.origin]
         is_sealed = origin.total is not None and origin.revision >= outbox.manifest.revision
@@ -250,9 +250,10 @@ class JobRun:
         return all_sent
 
     def _settle(self, outbox: Outbox, own: JobStatus, stalled: bool) -> bool:
-        """Requeue lost splits, and return True if all of the outbox's splits are settled locally.
+        """Requeue lost splits, and return True if all of the outbox's splits are finished.
 
-        ``stalled`` means that no split has been settled recently.
+        The result is based on ``own``, the local replica's status. ``stalled`` means that no split
+        has finished recently.
         """
         status = own.origins[outbox.origin]
         if status.retracted < len(outbox.manifest.retracted()):
@@ -274,8 +275,8 @@ class JobRun:
     def _retract_for_others(self, status: JobStatus) -> None:
         """Complete retractions that other hosts' drivers have left pending for too long.
 
-        A replacement host starts with an empty archive, so it may be missing the counts that it
-        needs to subtract. This host's archive may still have them.
+        Retracting a compacted split requires its original counts, which hosts keep in an archive. A
+        replacement host starts with an empty archive, but this host may still have the counts.
         """
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
@@ -302,11 +303,13 @@ class JobRun:
         return manifest is None
 
     def _converged(self, own: JobStatus, away: set[str]) -> bool:
-        """Return True if all dots are settled and every replica not in ``away`` matches ``own``.
+        """Return True if no splits are outstanding and the replicas agree.
 
-        ``own`` is the status that is about to be published. This also performs the repairs that
-        this driver is responsible for: its own dots on all replicas, and all dots on the local
-        replica.
+        Each replica must match ``own``, the status that is about to be published. The replicas in
+        ``away`` do not have to respond.
+
+        This method also repairs differences. A driver is responsible for its own splits on all
+        replicas, and for all splits on the local replica.
         """
         statuses = self.replicas.ask_all(
             lambda replica: replica.job(self.spec.name).status(self.spec.origins)
@@ -332,16 +335,16 @@ class JobRun:
         return status.settled and all(o.revision >= revision for o in status.origins.values())
 
     def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
-        """Return True if the local replica differs from another replica and is not catching up.
+        """Return True if the local replica differs from another and is not catching up.
 
-        Both dots and metadata are compared. The other drivers may have already finished the job, in
-        which case they will not repair this replica.
+        Both splits and metadata are compared. This check is necessary because the other drivers
+        stop repairing this replica once they have finished the job.
         """
         differs = any(status.comparable != own.comparable for status in statuses.values())
         return self._replica_stall.expired((differs, own.digest), time.monotonic()) and differs
 
     def _recount(self, disputed: list[str]) -> None:
-        """Remove disputed dots from all replicas so that their splits are recounted."""
+        """Remove splits with conflicting counts from all replicas, to force a recount."""
         log.error(
             "%s: recounting splits whose counts differ between replicas: %s",
             self.spec.name, ", ".join(disputed),
@@ -396,7 +399,8 @@ class JobRun:
     def _sum(self, status: JobStatus) -> Sum | None:
         """Return the job's totals, possibly limited to the words that will be published.
 
-        Returns None while waiting for the sum leader, or if this replica has lost counts.
+        Returns None while waiting for another driver to compute the totals, or if this replica has
+        lost counts.
         """
         if self._leadership.is_follower():
             if (offered := self._leadership.take(status.digest)) is not None:
@@ -416,10 +420,10 @@ class JobRun:
         return Sum(view.tally, len(view.tally))
 
     def _fold(self) -> bool:
-        """Add newly applied dots to the running sum.
+        """Add the counts of newly applied splits to the running sum.
 
-        Returns False if this replica has lost the counts for any dots. Those dots are marked as
-        unapplied so that repair restores them.
+        Returns False if this replica has lost the counts for any splits. Those splits are marked as
+        missing so that repair restores them.
         """
         with self._leadership.summing():
             self._view.refresh(self._store)

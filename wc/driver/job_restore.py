@@ -1,12 +1,14 @@
-"""Restore job directories from the replicas after a host loses its disk or is replaced.
+"""Restore job directories from the replicas after a host is wiped or replaced.
 
-Every replica stores each job's specification and all of its manifests. If this host is one of a
-job's origins but has no directory for it, the driver recreates the directory from those copies and
-runs the job as usual. If the job is prepared but not active, the controller was interrupted after
-activating it on another host, so the driver just activates it.
+Every replica stores each job's specification and all of its manifests. If this host takes part in a
+job but has no directory for it, the driver recreates the directory from those copies and runs the
+job as usual.
 
-A host that joined the cluster after a job started is not one of its origins and does not run the
-job loop. Its replica receives the dots through repair, and its driver publishes the totals.
+A job may also be prepared on this host but not yet active. This means that the controller was
+interrupted after activating the job on another host, so the driver activates it here too.
+
+A host that joined the cluster after a job started has no splits in that job and does not run the
+job loop. Its replica receives the counts through repair, and its driver publishes the totals.
 """
 
 from __future__ import annotations
@@ -72,7 +74,10 @@ def _restore_job(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: s
 
 
 def publish_earlier_jobs(own: Replica) -> None:
-    """Publish settled jobs that started before this host joined. Raises Unavailable."""
+    """Publish the totals of completed jobs that started before this host joined.
+
+    Raises Unavailable.
+    """
     for spec in own.registry.jobs():
         if own.name in spec.origins or not spec.has_deltas:
             continue

@@ -4,9 +4,9 @@ When Redis is killed, it rolls back to its last checkpoint. Repair copies whatev
 replicas still have, and workers recount the rest. Workers cannot tell that a split was counted
 before, because the queue either rolled back too or received the split again as if it were new.
 
-The driver therefore remembers which dots it has seen applied, excluding retracted dots, which are
-never recounted. A loss goes unnoticed if the split is both applied and lost, or both lost and
-reapplied, between two updates.
+The driver therefore remembers which splits have been applied, and checks periodically that they
+still exist. It ignores retracted splits, which are never recounted. A loss goes unnoticed if the
+split is lost before the driver first sees it, or is restored before the next check.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class LostSplitCounter:
         self._seen = _applied_at_end(folder, origin, manifest)
 
     def add_applied(self, applied: bytes) -> None:
-        """Remember a bitmap of applied dots. It must not include retracted dots."""
+        """Remember which splits have been applied. The bitmap must omit retracted splits."""
         self._seen = bitmap.union([self._seen, applied])
 
     def forget(self, seqs: Iterable[int]) -> None:
@@ -48,10 +48,10 @@ class LostSplitCounter:
         self._seen = bitmap.difference(self._seen, marks)
 
     def update(self, status: OriginStatus, away: set[str]) -> None:
-        """Check for lost splits if the local replica has fewer dots than before.
+        """Check for lost splits if the local replica holds fewer splits than before.
 
-        An unresponsive replica may still have the splits, so nothing is recorded until it responds
-        or is listed in ``away``.
+        An unresponsive replica may still hold the missing splits. No loss is recorded until every
+        replica has either responded or been listed as unreachable in ``away``.
         """
         if status.live_applied >= bitmap.count(self._seen):
             return
@@ -67,7 +67,10 @@ class LostSplitCounter:
 
 
 def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes:
-    """Return the dots that were applied when the job last finished on this host, if it ever did."""
+    """Return a bitmap of the splits that had been applied when the job last finished.
+
+    The bitmap is empty if this host has no record of the current revision finishing.
+    """
     ended = folder.earlier_outcome(manifest.revision)
     if ended is None or "dead" not in ended:
         return b""

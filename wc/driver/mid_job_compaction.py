@@ -1,4 +1,7 @@
-"""Decide when to compact a running job. Any remaining deltas are compacted after it finishes."""
+"""Decide when to compact a job's counts while it is still running.
+
+Any remaining counts are compacted after the job finishes.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +34,10 @@ STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 class MidJobCompaction:
     """Performs one driver's share of the compaction while a job is running.
 
-    An origin's deltas are merged into a new base when they exceed ``max_bytes``, or sooner if Redis
-    is short of memory. Large bases are expensive to rewrite, so the deltas must also be larger than
-    the current base.
+    Compaction merges a host's per-split counts (deltas) into a single sum (the base). It runs when
+    the deltas exceed ``max_bytes``, or sooner if Redis is short of memory. A large base is
+    expensive to rewrite, so compaction also waits until the deltas are larger than the current
+    base.
     """
 
     def __init__(
@@ -71,7 +75,7 @@ class MidJobCompaction:
         self._step_at = time.monotonic() + pause
 
     def release(self) -> None:
-        """Free the memory used to build the next base."""
+        """Free the memory held by the compaction in progress."""
         self._shared.release()
 
     def _fold(self, limits: dict[str, int]) -> int | None:
@@ -91,10 +95,11 @@ class MidJobCompaction:
         return compact(*arguments, drops_when_full=True) or 0
 
     def _limits(self, status: JobStatus) -> dict[str, int]:
-        """Return the number of deltas that triggers compaction for each origin.
+        """Return each host's compaction threshold, as a number of uncompacted splits.
 
-        An origin is omitted if it will not reach its threshold, or if the job will be nearly
-        finished by then (less than half that many deltas remaining).
+        A host is omitted if it will never reach its threshold, or if the job will be nearly
+        finished by then. "Nearly finished" means that the number of remaining splits is less than
+        half the threshold.
         """
         origins = status.origins
         if self._memory is None:
@@ -122,5 +127,8 @@ def _unfolded(origin: OriginStatus) -> int:
 
 
 def _remaining(origin: OriginStatus) -> int:
-    """Return the number of deltas still to come. If unknown, assume the job is halfway done."""
+    """Return the number of splits left to count.
+
+    If the total is not yet known, assume that the job is halfway done.
+    """
     return origin.applied if origin.total is None else origin.unsettled

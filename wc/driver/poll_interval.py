@@ -28,7 +28,10 @@ class PollInterval:
         self.seconds = SHORTEST
 
     def update(self, status: JobStatus, fold_seconds: float, now: float) -> None:
-        """Adjust the interval based on the job's progress and how long the last fold took."""
+        """Adjust the interval based on the job's progress and the cost of summing counts.
+
+        ``fold_seconds`` is how long the last update of the running sum took.
+        """
         self.seconds = (
             BACK_OFF if fold_seconds >= SLOW_FOLD else min(LONGEST, GROWTH * self.seconds)
         )

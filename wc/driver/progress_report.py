@@ -41,12 +41,12 @@ class ProgressReport:
 
     @property
     def applied(self) -> bytes:
-        """The applied dots as of the last report, excluding retracted dots."""
+        """The splits that had been applied as of the last report, excluding retracted ones."""
         return self._progress.applied
 
     @property
     def size(self) -> dict[str, Any]:
-        """The origin's name and the size of its input in splits and bytes."""
+        """The host's name and the size of its input in splits and bytes."""
         return self._progress.size
 
     @property
@@ -81,10 +81,11 @@ class ProgressReport:
             log.warning("%s: %s", self._folder.name, error)
 
     def note(self, own: JobStatus, away: set[str]) -> None:
-        """Record the local high-water mark and which hosts are holding up the job.
+        """Record the last split enqueued locally, and which hosts are holding up the job.
 
-        A host holds up the job if it became unreachable before sealing the current revision on the
-        local replica. No other host can confirm whether it activated that revision.
+        Each host must confirm the current manifest revision to the local replica. A host that
+        becomes unreachable before doing so holds up the job, because no other host can tell whether
+        it activated that revision.
         """
         self._high = own.origins[self._host].high
         revision, job = self._outbox.manifest.revision, self._folder.name

@@ -22,11 +22,11 @@ MAX_RECOUNTS = 3
 
 
 class ReplacedFiles:
-    """Detects replacement of the files in ``manifest`` that span more than one split.
+    """Detects when a file that spans several splits is replaced during a job.
 
-    A file cannot be recounted if some of its splits are already compacted, or if it has reached
-    MAX_RECOUNTS. Such files are listed in ``mixed`` as {first split: error}, the format used by
-    ResultStore.dead.
+    A file cannot be recounted if some of its splits are already compacted, or if it has already
+    been recounted MAX_RECOUNTS times. Such files are reported in ``mixed``, which maps the ID of
+    each file's first split to an error. ResultStore.dead uses the same format.
     """
 
     def __init__(self, replicas: ReplicaSet, job: str, origin: str, manifest: Manifest) -> None:

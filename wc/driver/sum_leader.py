@@ -1,10 +1,12 @@
-"""Choose one driver, the sum leader, to add up a job's deltas on behalf of all drivers.
+"""Choose one driver, the sum leader, to add up a job's counts for all drivers.
 
-Summing takes a driver about a third as long as the workers take to count, and every driver would
-get the same result. The reachable origins therefore pick a leader deterministically, without
-exchanging messages. The leader stores the sum on its replica along with the digest of the dots it
-covers, and other drivers use it only if their digest matches. If the leader stops sending
-heartbeats, each driver computes the sum itself, which is slower but still correct.
+Adding up the counts takes about a third as long as the counting itself, and every driver would get
+the same result. The reachable hosts therefore pick a leader deterministically, without exchanging
+messages.
+
+The leader stores the sum on its replica, along with a digest of the splits that it includes. Other
+drivers use the sum only if their own digest matches. If the leader stops sending heartbeats, each
+driver computes the sum itself, which is slower but still correct.
 """
 
 from __future__ import annotations
@@ -44,7 +46,7 @@ class Sum(NamedTuple):
 
 
 class SumLeadership:
-    """Determines a job's sum leader, and shares or fetches the leader's sum."""
+    """Chooses the driver that adds up a job's counts, and shares or fetches its result."""
 
     def __init__(
         self, replicas: ReplicaSet, own: Replica, job: str, origins: Sequence[str]
@@ -56,13 +58,14 @@ class SumLeadership:
         self._leader_stall = StallTimer(SUM_TIMEOUT)
 
     def is_leader(self) -> bool:
-        """Return True if this host is the highest-ranked reachable origin for the job."""
+        """Return True if this host ranks highest among the job's reachable hosts."""
         return self._leader().name == self._own.name
 
     def is_follower(self) -> bool:
-        """Return True if another host is the leader and the job is large enough to wait for it.
+        """Return True if this driver should wait for the leader to add up the counts.
 
-        Raises Unavailable.
+        It waits only if another host is the leader and the job is large enough to make waiting
+        worthwhile. Raises Unavailable.
         """
         if self.is_leader():
             return False
@@ -91,11 +94,11 @@ class SumLeadership:
             thread.join()
 
     def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
-        """Return the sum to publish, and share it with the other drivers if this is the leader.
+        """Return the totals to publish. The leader also shares them with the other drivers.
 
-        ``state`` is the digest of the dots in the sum. ``limit`` is the number of words to publish,
-        or 0 for all. With a small limit, the shared sum contains only the top words, which also
-        makes it faster to sort. Raises Unavailable.
+        ``state`` is the digest of the splits that were added up. ``limit`` is the number of words
+        to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
+        there is less to sort. Raises Unavailable.
         """
         total = Sum(tally, len(tally))
         if self.is_leader() and len(self._replicas.available()) > 1:
@@ -108,10 +111,11 @@ class SumLeadership:
         return total
 
     def withdraw(self) -> None:
-        """Expire the shared sum after a short grace period for drivers that are still reading it.
+        """Make the shared totals expire soon, leaving other drivers time to read them.
 
-        Otherwise it would expire long after the job finished and trigger an extra checkpoint.
-        Drivers that miss it compute the sum themselves. Raises Unavailable.
+        Without this call, they would expire long after the job finished, and that change would
+        trigger an extra Redis checkpoint. A driver that arrives too late computes the totals
+        itself. Raises Unavailable.
         """
         self._own.job(self._job).withdraw_sum()
 
@@ -151,8 +155,8 @@ class SumLeadership:
 
 
 def _rank(job: str, origin: str) -> bytes:
-    """Rank an origin using rendezvous hashing (Thaler and Ravishankar, 1998).
+    """Rank a host using rendezvous hashing (Thaler and Ravishankar, 1998).
 
-    Each job gets a different order, which spreads leadership across the hosts.
+    The ranking differs from job to job, which spreads leadership across the hosts.
     """
     return hashlib.sha1(f"{job}/{origin}".encode(), usedforsecurity=False).digest()

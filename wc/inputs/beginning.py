@@ -72,10 +72,10 @@ _BY_TOKENIZER: dict[str, Callable[[str, Compression, bytes], str]] = {"tweets-cs
 def examine(
     path: str, head: bytes, tokenizer: str, errors: str = "strict"
 ) -> tuple[Compression, str]:
-    """Return a file's compression format and the reason for rejecting it ("" if it is valid).
+    """Check the start of a file and return (compression format, error message).
 
-    ``head`` is the start of the file, up to BYTES long. This runs for every input file, so plain
-    ASCII takes a fast path. Raises OSError.
+    The message is empty if the file is valid. ``head`` is the start of the file, and its length is
+    at most BYTES. This runs for every input file, so plain ASCII takes a fast path. Raises OSError.
     """
     kind, content = compression(head) if (special := not _is_ascii_text(head)) else "none", head
     if kind in DECOMPRESSORS:

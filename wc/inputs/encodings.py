@@ -1,4 +1,7 @@
-"""Detect compression and byte order marks from a file's first bytes rather than its name."""
+"""Detect compression and byte order marks from a file's first bytes.
+
+The file name is not used.
+"""
 
 from __future__ import annotations
 
@@ -20,5 +23,8 @@ _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
 
 
 def compression(first: bytes) -> Compression:
-    """Identify a file's format from its first bytes. "mark" means text with a byte order mark."""
+    """Identify a file's format from its first bytes.
+
+    Returns "mark" for uncompressed text that starts with a byte order mark.
+    """
     return next((kind for start, kind in _STARTS if start.match(first)), "none")

@@ -20,7 +20,11 @@ CONNECTIONS = 64
 
 
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
-    """Return the valid files, sorted by URL, and error messages for the rest. Raises OSError."""
+    """Find the files that match a URL pattern.
+
+    Returns the valid files, sorted by URL, and an error message for each invalid file. Raises
+    OSError.
+    """
     whole = not tokenizers.tokenizer(tokenizer).splittable
     is_glob = globs.is_glob(pattern)
     if not (is_glob or globs.has_query(pattern)):
@@ -38,7 +42,10 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
                 matches[name] = system.info(name)
 
     def examine(path: str) -> InputFile | str | None:
-        """Return the file if it is valid, an error message if not, or None for a directory."""
+        """Return a valid file's details, or an error message if the file is invalid.
+
+        Returns None for a directory.
+        """
         # fsspec's paths include a bucket, but not a server.
         server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
         url = path if storage.is_url(path) else f"{scheme}://{server}{path}"
@@ -62,9 +69,10 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
 
 
 def _glob(system: Any, pattern: str) -> dict[str, Any]:
-    """Return fsspec's ``info`` for each matching file.
+    """Return fsspec's ``info`` dictionary for each matching file.
 
-    This avoids fsspec's own glob function, which matches hidden files, unlike local globs.
+    fsspec's own glob function is not used because it matches hidden files, whereas local globs skip
+    them.
     """
     parts = pattern.split("/")
     fixed = len(list(takewhile(is_literal, parts[:-1])))
@@ -100,8 +108,8 @@ def _strict_listing(system: Any) -> Iterator[None]:
 def _is_file(system: Any, info: dict[str, Any]) -> bool:
     """Return True for a file, or False for a directory or a directory marker.
 
-    A marker is an object whose key ends in "/". Listings drop the slash, so it looks like an empty
-    file.
+    A marker is an object whose key ends in "/". Listings drop the slash, which makes a marker look
+    like an empty file.
     """
     if info["type"] != "file" or info["size"]:
         return bool(info["type"] == "file")

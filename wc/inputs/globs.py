@@ -16,11 +16,12 @@ FOLDERS = r"(?:[^./][^/]*/)*"
 
 
 def matcher(*patterns: str) -> Callable[[str], bool]:
-    """Return a function that tests whether a path matches any pattern, literally or as a glob.
+    """Return a function that tests whether a path matches any of the patterns.
 
-    ``**`` is recursive, and wildcards do not match a leading dot. A URL with a query string is
-    never treated as a glob, and may be given in its redacted form. Literal patterns are kept in a
-    set, so passing one for each of many files is cheap.
+    A pattern can match literally or as a glob. ``**`` is recursive, and wildcards do not match a
+    leading dot. A URL with a query string is never treated as a glob, and may be given in its
+    redacted form. Literal patterns are kept in a set, so matching stays fast even with a long list
+    of file names.
     """
     names = {without_secret(name) for pattern in patterns for name in (pattern, unescape(pattern))}
     regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]

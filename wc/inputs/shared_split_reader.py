@@ -15,9 +15,10 @@ from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 
 class SharedSplitReader(Iterator[bytes]):
-    """Iterates over a shared split in chunks of about 256 KiB, without dividing any file.
+    """Reads a split made of several small files, in chunks of about 256 KiB.
 
-    Iteration raises OSError if a file cannot be read, or InputChanged if it has changed.
+    Each chunk contains only whole files. Iteration raises OSError if a file cannot be read, or
+    InputChanged if it has changed.
     """
 
     def __init__(self, split: SharedSplit) -> None:
@@ -34,7 +35,7 @@ class SharedSplitReader(Iterator[bytes]):
         self._pieces.close()
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Convert a stream offset to a file path and an offset within that file."""
+        """Convert an offset in the split's data to a file path and an offset in that file."""
         index = bisect_right(self._starts, offset) - 1
         return self._files[index].path, offset - self._starts[index]
 

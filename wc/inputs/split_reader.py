@@ -42,12 +42,14 @@ class BadInput(ValueError):
 
 
 class SplitReader(Iterator[bytes]):
-    """Iterates over a split in chunks of up to 256 KiB, covering every word that starts in it.
+    """Reads a split in chunks of up to 256 KiB.
 
-    The file is closed when iteration finishes or fails, or when ``close`` is called. The
-    constructor raises ValueError if the split covers only part of a file that must be read whole.
-    Iteration raises OSError, InputChanged or BadInput if the file is unreadable, changed or
-    corrupt.
+    Every word that starts in the split is read in full. The file is closed when iteration finishes
+    or fails, or when ``close`` is called.
+
+    The constructor raises ValueError if the split covers only part of a file that must be read
+    whole. Iteration raises OSError if the file is unreadable, InputChanged if it has changed, or
+    BadInput if it is corrupt.
     """
 
     def __init__(self, split: FileSplit, splittable: bool) -> None:
@@ -68,7 +70,7 @@ class SplitReader(Iterator[bytes]):
         self._pieces = self._read(split, splittable)
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Convert a stream offset to a file path and an offset within that file."""
+        """Convert an offset in the split's data to a file path and an offset in that file."""
         return self.path, self.start + offset
 
     def __next__(self) -> bytes:

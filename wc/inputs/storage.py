@@ -30,7 +30,11 @@ WEB = {"client_options": {"allow_http": True}, "retry_config": {"max_retries": 3
 
 
 class Status(NamedTuple):
-    """A file's size and version, which is its mtime in ns or a hash of the remote version."""
+    """A file's size and version.
+
+    A local file's version is its mtime in nanoseconds. A remote file's version is a hash of the
+    identifier that the server reports, such as an ETag.
+    """
 
     size: int
     version: int
@@ -137,7 +141,10 @@ def buffered(file: BinaryIO) -> BinaryIO:
 
 
 def status(path: str, file: BinaryIO | int | None = None) -> Status:
-    """Return a file's current size and version, using ``file`` if it is open. Raises OSError."""
+    """Return a file's current size and version. Raises OSError.
+
+    For a local file, pass ``file`` to check an open file or descriptor instead of the path.
+    """
     if not is_url(path):
         if file is not None and not isinstance(file, int):
             file = file.fileno()

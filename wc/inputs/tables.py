@@ -32,7 +32,10 @@ def refusal(begin: bytes, end: bytes | None) -> str:
 
 
 def _formatting_problem(header: Header, text: str, end: bytes) -> str:
-    """Describe a formatting problem that would add spurious words, or return ""."""
+    """Check for CSV formatting mistakes that would add spurious words to the counts.
+
+    Returns a description of the first mistake, or "" if there are none.
+    """
     rest, name = text[header.size :], header.names[header.column]
     if name != COLUMN:
         for line in re.split(r"\r*\n|\r", rest)[:2]:

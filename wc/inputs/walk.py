@@ -64,9 +64,10 @@ class Walk(Iterable[tuple[str, bool]]):
                     raise
 
     def _enter(self, folder: str, parts: set[int]) -> set[int]:
-        """Mark a directory as visited, and return the pattern components not yet tried in it.
+        """Mark a directory as visited, and return the pattern components to try there.
 
-        ``**`` can match zero directories, so the component after it is included too.
+        Components that were tried on an earlier visit are left out. Because ``**`` can match zero
+        directories, the component that follows it is also returned.
         """
         status = os.stat(folder)
         self._progress()

@@ -1,11 +1,12 @@
-"""The job directory, which holds a job's specification, manifest and outcome on each host.
+"""The job directory, which holds a job's specification, manifest and outcome.
 
-Jobs start in two phases, so that killing the controller cannot leave a job half started. First,
-every origin prepares the job by writing and syncing its manifest and a pending specification. Then
-every origin activates the job with a rename. The last origin to prepare can activate immediately.
+Each host has its own directory for the job. Jobs start in two phases, so that killing the
+controller cannot leave a job half started. First, every host prepares the job by writing its
+manifest and a pending specification durably to disk. Then every host activates the job by renaming
+the specification. The last host to prepare the job can activate it immediately.
 
-If the job is active anywhere, it is prepared everywhere, so a retry only has to activate the
-remaining origins. Manifest revisions use the same two phases.
+If the job is active anywhere, it is prepared everywhere, so a retry only has to activate it on the
+remaining hosts. Manifest revisions use the same two phases.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class JobFolder:
         return manifest_file.read(self.manifest_path)
 
     def planned_manifest(self, origin: str) -> Manifest | None:
-        """Return another origin's initial manifest, or None if this host does not have it.
+        """Return another host's initial manifest, or None if there is no local copy.
 
         Hosts only receive each other's manifests when they share their input files.
         """
@@ -99,7 +100,10 @@ class JobFolder:
         return (self.path / "outcome.json").exists() or self._earlier.exists()
 
     def ended_mtime_ns(self) -> int:
-        """Return the manifest's mtime in ns, or 0 if there is no outcome. Only calls stat()."""
+        """Return the manifest's mtime in nanoseconds, or 0 if the job has not finished.
+
+        This is cheap because it calls stat() without reading any files.
+        """
         try:
             os.stat(f"{self.path}/outcome.json")
             return os.stat(f"{self.path}/manifest.jsonl").st_mtime_ns
@@ -116,9 +120,10 @@ class JobFolder:
     ) -> None:
         """Store the job durably, and start it if ``activate`` is true.
 
-        ``peers`` contains the other origins' file lists as JSON, in case their manifests do not
-        reach this host in time. Any controller can call this repeatedly, and the last call wins.
-        Raises SpecError if the job has already started or its name belongs to a deleted job.
+        ``peers`` contains the other hosts' file lists as JSON, in case their manifests do not reach
+        this host in time. This can be called repeatedly, even by different controllers, and the
+        last call wins. Raises SpecError if the job has already started or its name belongs to a
+        deleted job.
         """
         if spec.name in tombstones.read(self.path.parent):
             raise SpecError(
@@ -138,11 +143,11 @@ class JobFolder:
             wakeup_pipe.notify(self.path.parent)
 
     def activate(self, created: float | None = None) -> None:
-        """Start a prepared job, which the driver then completes without the controller.
+        """Start a prepared job. From then on, the driver runs it without the controller.
 
-        This is idempotent. ``created`` is the job's expected creation time. Raises SpecError if it
-        does not match, which means that another controller submitted a job with the same name.
-        Raises FileNotFoundError if the job was never prepared.
+        This is idempotent. If the job's creation time differs from ``created``, another controller
+        has submitted a job with the same name, and SpecError is raised. Raises FileNotFoundError if
+        the job was never prepared.
         """
         if not self.path.is_dir():
             raise FileNotFoundError(f"{self.path}: No such job.")
@@ -202,7 +207,10 @@ class JobFolder:
         self._ending.unlink(missing_ok=True)
 
     def allow_adoption(self, origin: str) -> None:
-        """Let the driver of a manual-repair job adopt an origin until that origin comes back."""
+        """Let the driver take over the splits of the host ``origin`` until it comes back.
+
+        Only jobs that use manual repair require this permission.
+        """
         atomic_file.write(self.path / f"adopt.{origin}", "")
 
     def adoption_allowed_at(self, origin: str) -> float:
@@ -225,13 +233,19 @@ class JobFolder:
             return {}, 0.0
 
     def disk_trouble(self, host: str) -> dict[str, str]:
-        """Report a full disk on behalf of the driver, which cannot write its progress file."""
+        """Return a warning if the disk is full, or {} otherwise.
+
+        The driver cannot report a full disk itself, because it cannot write its progress file.
+        """
         jobs = self.path.parent
         is_full = shutil.disk_usage(jobs).free < FULL_BYTES
         return {f"{host}/driver": f"the disk containing {jobs} is full"} if is_full else {}
 
     def write_wait(self, worker: str, reason: str) -> None:
-        """Record why a worker is waiting, without syncing. An empty reason clears the record."""
+        """Record why a worker is waiting. An empty reason clears the record.
+
+        The file is not synced to disk.
+        """
         path = self.path / f"{_WAIT}{worker}"
         if reason:
             atomic_file.write(path, reason, durable=False)
@@ -252,7 +266,7 @@ class JobFolder:
         atomic_file.write(self.path / "outcome.json", json.dumps(outcome))
 
     def reopen(self) -> None:
-        """Set the outcome aside, so that the driver resumes the job."""
+        """Make the driver resume a finished job by renaming the job's outcome file."""
         with suppress(FileNotFoundError):
             (self.path / "outcome.json").replace(self._earlier)
         wakeup_pipe.notify(self.path.parent)
@@ -262,7 +276,7 @@ class JobFolder:
         return self.path / "outcome.earlier.json"
 
     def first_end(self, revision: int) -> dict[str, Any] | None:
-        """Return details of the first time this revision finished, or None if it never has.
+        """Return details of this revision's first completion, or None if there are none.
 
         Returns {} if the details are unknown because the directory was restored from a replica.
         """
@@ -275,9 +289,10 @@ class JobFolder:
         return first
 
     def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
-        """Return the outcome that ``reopen`` set aside for this revision, or None.
+        """Return this revision's outcome from before ``reopen`` was called, or None.
 
-        If the directory was restored from a replica, the result has no "dead" key.
+        If the directory was restored from a replica, the failed splits are unknown, so the result
+        has no "dead" key.
         """
         try:
             earlier: dict[str, Any] = json.loads(self._earlier.read_text())

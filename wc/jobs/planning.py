@@ -30,7 +30,7 @@ def entries_of(share: Share, split_bytes: int) -> list[Entry]:
 
 
 def first_manifest(share: Share, spec: JobSpec, origin: str) -> Manifest:
-    """Build an origin's initial manifest."""
+    """Build a host's initial manifest from the files assigned to it."""
     if spec.stream is None:
         return Manifest(spec.split_bytes, entries_of(share, spec.split_bytes))
     inputs = [_input(*row) for row in share["files"]]

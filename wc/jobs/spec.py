@@ -113,12 +113,12 @@ class JobSpec:
 
     @property
     def has_deltas(self) -> bool:
-        """True if workers commit deltas rather than updating the sorted set directly."""
+        """True if workers commit per-split counts instead of updating the totals directly."""
         return self.commit == "delta"
 
     @property
     def rule(self) -> str:
-        """The tokenizer name including its rules version, such as "letters-2"."""
+        """The tokenizer's name with its version number, such as "letters-2"."""
         return self.tokenizer if self.rules == 1 else f"{self.tokenizer}-{self.rules}"
 
     def to_json(self) -> str:

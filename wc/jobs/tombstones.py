@@ -1,8 +1,8 @@
-"""Tombstones, which record deleted jobs on disk so that other hosts cannot resurrect them.
+"""Tombstones, which record deleted jobs so that other hosts cannot resurrect them.
 
-Tombstones never expire, because a host can come back after an arbitrarily long outage. A job's dots
-are identified by its name, so names are never reused (docs/design.md). Replicas keep the same
-tombstones in `wc:deleted`.
+Tombstones are stored on disk and never expire, because a host can come back after an arbitrarily
+long outage. Job names are never reused, because only the name distinguishes one job's splits from
+another's (docs/design.md). Replicas keep the same tombstones in `wc:deleted`.
 """
 
 from __future__ import annotations

@@ -131,8 +131,8 @@ def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "")
 def _run(path: str, source: str) -> ModuleType:
     """Execute an app's source and return it as a module.
 
-    Exceptions from the app propagate. To fail early, this also raises ImportError if map, combine
-    or reduce would import a missing module when called.
+    Exceptions from the app propagate. Raises ImportError if the app's `map`, `combine` or `reduce`
+    function imports a missing module, so that the problem is reported before any task runs.
     """
     # Dataclasses look up their module in sys.modules. The prefix avoids shadowing a real module.
     module = ModuleType(f"app_{Path(path).stem}")
@@ -166,6 +166,6 @@ def _describe(error: BaseException) -> str:
 
 
 def _line(error: BaseException, path: str) -> int | None:
-    """Return the line number in the app where the exception was raised, if any."""
+    """Return the number of the app's source line that raised the exception, if known."""
     frames = traceback.extract_tb(error.__traceback__)
     return next((frame.lineno for frame in reversed(frames) if frame.filename == path), None)

@@ -127,7 +127,11 @@ class MapOutput:
             yield self._encoded(part)
 
     def _encoded(self, part: Iterable[tuple[bytes, Any]]) -> Iterator[Pair]:
-        """Yield encoded pairs from (key, values) items, or (key, total) with `combine = sum`."""
+        """Encode the buffered items and yield them as (key, value) pairs.
+
+        Each item holds a key and its values. If the app uses `combine = sum`, it holds a key and a
+        total instead.
+        """
         adds = self._app.adds
         for key, values in part:
             try:

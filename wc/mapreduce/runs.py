@@ -1,7 +1,8 @@
-"""Read, write and merge sorted runs of pairs, which store map output and data spilled to disk.
+"""Read, write and merge runs, which are sorted sequences of (key, value) pairs.
 
-A file contains one part per reduce task, followed by a list of their offsets. Parts are made up of
-checksummed blocks, so corruption is detected before any bad data is used.
+Runs store map output and data that was spilled to disk. A file contains one part per reduce task,
+followed by the offsets of those parts. Parts are made up of checksummed blocks, so corruption is
+detected before any bad data is used.
 """
 
 from __future__ import annotations
@@ -100,8 +101,9 @@ def _read(file: BinaryIO) -> bytes:
 
 
 def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
-    """Merge sorted runs, using ``folder`` for temporary files if there are too many for one pass.
+    """Merge sorted runs of (key, value) pairs.
 
+    If there are too many runs to merge in one pass, temporary files are written to ``folder``.
     Raises DamagedRun if a file is missing or corrupt.
     """
     for number in range(len(runs)):
@@ -115,9 +117,10 @@ def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
 
 
 def _merge(runs: Iterable[Blocks]) -> Iterator[Pair]:
-    """Merge sorted runs a block at a time, which is four times as fast as heapq.merge.
+    """Merge sorted runs a block at a time. This is four times as fast as heapq.merge.
 
-    Each round finds the block that ends first, then sorts and yields all pairs up to that point.
+    Each round compares the last pair in each run's current block and uses the smallest as a cutoff.
+    It then sorts and yields all pairs up to that cutoff.
     """
     heads = [(block, run) for run in runs if (block := next(run, []))]
     while heads:

@@ -138,9 +138,10 @@ class AntiEntropy:
         return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
     def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
-        """For each job, return the origins on which the reachable replicas disagree.
+        """For each job, return the hosts whose splits differ between reachable replicas.
 
-        If the replicas cannot be compared, return all origins. Also log jobs that have caught up.
+        If the replicas cannot be compared, all of the job's hosts are returned. This also logs any
+        job whose replicas are back in sync.
         """
         peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
         own = peers.pop(self._own.name, {})
@@ -156,7 +157,10 @@ class AntiEntropy:
         return different
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
-        """Copy a job's missing splits from the given origins into the local replica."""
+        """Copy a job's missing splits into the local replica.
+
+        Only splits that belong to the hosts in ``origins`` are copied.
+        """
         repair = Repair(
             self.replicas,
             spec.name,

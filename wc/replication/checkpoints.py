@@ -107,10 +107,10 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float, int]:
-    """Return the save's duration in seconds and the size of the dump file.
+    """Return how long the checkpoint took, in seconds, and the size of the dump file.
 
-    The duration is based on when the file was renamed, because Redis can take up to 0.1 s to notice
-    that the save has finished.
+    The end time is taken from the moment the dump file was renamed into place, because Redis can
+    take up to 0.1 s to notice that the checkpoint has finished.
     """
     try:
         status = (config.data / "redis" / "dump.rdb").stat() if config.data else None
@@ -130,7 +130,10 @@ def _size(log: Path | None) -> int:
 
 
 def _warning(log: Path | None, start: int) -> str:
-    """Return the first warning after byte ``start`` of the log, preferring the child process's."""
+    """Return the first warning in the Redis log after byte offset ``start``.
+
+    Warnings from the child process that writes the checkpoint take priority.
+    """
     try:
         text = log.read_bytes() if log else b""
     except OSError:

@@ -1,12 +1,12 @@
-"""Find disputed dots, which are splits whose counts differ between replicas.
+"""Find disputed splits, whose counts differ between replicas.
 
-A split should always produce the same counts, so a dispute means that workers disagree or that a
-delta was corrupted in transit. Mismatched digests reveal a dispute, and the delta checksums
-identify the splits involved. There is no way to tell which counts are right, so the origin's driver
-discards every copy and has the splits recounted (wc/driver/job_loop.py).
+A split should always produce the same counts, so a dispute means that workers disagree or that the
+counts were corrupted in transit. Mismatched digests reveal a dispute, and per-split checksums
+identify the splits involved. There is no way to tell which counts are right, so the driver that
+owns the splits discards every copy and has them recounted (wc/driver/job_loop.py).
 
-Compacted counts cannot be removed individually, so a dispute within a base requires rerunning the
-whole job. A digest can also be wrong simply because its key was lost.
+Compacted splits cannot be removed individually, so if one is disputed, the whole job must be rerun.
+Digests can also differ simply because a replica lost the Redis key that stores its digest.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from wc.crdt.dot_sets import DotSets
 
 
 class Dispute(NamedTuple):
-    """The splits from one origin on which the replicas disagree.
+    """A disagreement between replicas about the counts of one host's splits.
 
-    ``dots`` lists the uncompacted ones in ascending order. ``unexplained`` is True if that list is
-    empty but the digests differ even though the replicas hold the same dots. In that case, either a
-    digest is wrong or the disputed split is hidden inside a base.
+    ``dots`` lists the disputed splits in ascending order, excluding compacted splits.
+
+    ``unexplained`` is True if the replicas hold the same splits and their digests differ, but no
+    disputed split was found. In that case, either a digest is wrong or the disputed split has
+    already been compacted.
     """
 
     dots: list[int]
@@ -36,7 +38,8 @@ def find_dispute(
 ) -> Dispute:
     """Find splits whose counts differ between replicas, ignoring unreachable replicas.
 
-    ``dots`` maps the name of each replica to compare to its dot sets.
+    ``dots`` describes the splits on each replica, keyed by replica name. Only those replicas are
+    compared.
     """
     among = [replicas.by_name[name] for name in dots]
     statuses = replicas.ask_all(lambda r: r.job(job).status([origin]), among).values()

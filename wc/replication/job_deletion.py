@@ -63,7 +63,7 @@ def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
 
 
 class JobDeletion:
-    """A driver task that applies deletions made on other hosts to this host."""
+    """A driver task that deletes jobs locally after they are deleted on other hosts."""
 
     def __init__(self, replicas: ReplicaSet, own: Replica, jobs: Path) -> None:
         self._replicas = replicas

@@ -1,7 +1,8 @@
 """Maintain a running total of one replica's counts.
 
-Deltas are immutable, so each refresh only needs to add new dots and subtract newly retracted ones.
-If the replica has compacted dots that the view has not seen yet, the view is rebuilt from the base.
+A split's counts never change, so each refresh only has to add new splits and subtract newly
+retracted ones. If the replica compacts a split before it is added, the total is rebuilt from the
+compacted counts.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ T = TypeVar("T", bound=Sum)
 
 
 class Fold(Generic[T]):
-    """The running sum of a job's deltas on one replica. ``new`` creates an empty accumulator."""
+    """The running sum of a job's counts on one replica.
+
+    The ``new`` argument is a function that creates an empty accumulator.
+    """
 
     def __init__(self, origins: Sequence[str], new: Callable[[], T]) -> None:
         self._origins = tuple(origins)
@@ -56,7 +60,7 @@ class Fold(Generic[T]):
         self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
 
     def refresh(self, store: ResultStore) -> int:
-        """Bring the sum up to date with the replica, and return the number of dots processed."""
+        """Update the sum from the replica, and return the number of splits processed."""
         new = 0
         self._batch.clear()  # discard leftovers from a failed refresh
         for _ in range(TRIES):
@@ -85,9 +89,9 @@ class Fold(Generic[T]):
         return new
 
     def _fold(self, store: ResultStore, origin: str, dots: DotSets) -> tuple[int, int]:
-        """Add new dots and subtract retracted ones.
+        """Add new splits to the sum and subtract retracted ones.
 
-        Return how many deltas were needed and how many were found.
+        Returns the number of splits requested from the replica and the number actually found.
         """
         added, subtracted = self._added[origin], self._subtracted[origin]
         fresh = bitmap.difference(bitmap.difference(dots.applied, added), dots.retracted)
@@ -113,7 +117,11 @@ class Fold(Generic[T]):
         self._batch.clear()
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
-        """Return True if the sum includes every dot in the base and none of the excluded dots."""
+        """Return True if the running sum already accounts for a host's compacted splits.
+
+        The sum must include all of those splits except the ones in ``dots.excluded``, which must be
+        absent.
+        """
         added, subtracted = self._added[origin], self._subtracted[origin]
         inside = bitmap.difference(bitmap.bits_up_to(dots.through), dots.excluded)
         if any(bitmap.difference(inside, added)):
@@ -121,7 +129,11 @@ class Fold(Generic[T]):
         return not any(bitmap.intersection([bitmap.difference(added, subtracted), dots.excluded]))
 
     def _rebuild(self, store: ResultStore, origin: str) -> DotSets:
-        """Add an origin's base, first resetting the sum if it already includes that origin."""
+        """Add a host's compacted counts to the sum.
+
+        If the sum already includes splits from that host, it is reset first to avoid counting them
+        twice.
+        """
         if any(self._added[origin]):
             self._begin()
         # The base may have changed after the dot sets were read, so read both together.
@@ -132,7 +144,10 @@ class Fold(Generic[T]):
         return dots
 
     def _add_base(self, store: ResultStore, origin: str) -> tuple[DotSets, bool]:
-        """Add an origin's base to the sum. Return its dot sets and whether a base exists."""
+        """Add a host's compacted counts to the sum.
+
+        Returns the host's DotSets, and a flag that is True if there were any compacted counts.
+        """
         dots, base = store.base(origin)
         if base is not None:
             self.tally.add(base)
@@ -149,7 +164,7 @@ class View(Fold[Tally]):
 class WordsView(Fold[Lookup]):
     """The merged counts for a selection of words.
 
-    Only the relevant parts of each base are read, so base checksums are not verified.
+    Only the relevant parts of the compacted counts are read, so their checksums are not verified.
     """
 
     def __init__(self, origins: Sequence[str], words: Sequence[str]) -> None:

@@ -1,4 +1,4 @@
-"""Synchronize a job's seals, manifests and failed splits between replicas."""
+"""Synchronize a job's manifests, split totals and failed splits between replicas."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def _sync_seal(
     statuses: dict[str, OriginStatus],
     targets: list[Replica],
 ) -> None:
-    """Copy the latest sealed revision."""
+    """Copy the newest record of a host's final number of splits to outdated replicas."""
     sealed = {name: -1 if o.total is None else o.revision for name, o in statuses.items()}
     latest = max(sealed, key=lambda name: sealed[name], default=None)
     if latest is not None and (total := statuses[latest].total) is not None:
@@ -53,7 +53,7 @@ def _sync_manifest(
     statuses: dict[str, OriginStatus],
     targets: list[Replica],
 ) -> None:
-    """Copy the latest revision of the origin's manifest."""
+    """Copy the latest revision of a host's manifest to outdated replicas."""
     copied = {name: o.copied_revision for name, o in statuses.items()}
     latest = max(copied, key=lambda name: copied[name], default=None)
     stale = [r for r in targets if latest and copied.get(r.name, copied[latest]) < copied[latest]]
@@ -66,7 +66,10 @@ def _sync_manifest(
 def _sync_attempt(
     replicas: ReplicaSet, job: str, origin: str, attempts: dict[str, int], targets: list[Replica]
 ) -> None:
-    """Propagate the origin's latest retry number, which clears failures from earlier attempts."""
+    """Tell the target replicas how many times a host's failed splits have been retried.
+
+    This makes them clear the failures from earlier attempts.
+    """
     if latest := max(attempts.values(), default=0):
         # Update every target, because older workers do not record which attempt a split failed in.
         replicas.ask_all(lambda replica: replica.job(job).retry_dead(origin, latest), targets)

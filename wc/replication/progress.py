@@ -1,6 +1,6 @@
-"""Report a job's progress on one origin as a JSON object.
+"""Report the progress of one host's share of a job as a JSON object.
 
-Byte counts are exact, because each read adds the actual sizes of the newly applied splits.
+Byte counts are exact, because they are based on the actual size of each counted split.
 """
 
 from __future__ import annotations
@@ -14,11 +14,15 @@ from wc.jobs.manifests.manifest import Manifest
 
 
 class ProgressReader:
-    """Track one origin's progress, excluding retracted files.
+    """Tracks the progress of one host's share of a job, excluding retracted files.
 
-    ``read`` returns a dict with the keys origin, phase (enqueueing, counting, converging or
-    publishing), splits, applied, dead, bytes (total size), counted (bytes counted so far) and
-    inputs (inputs counted so far).
+    ``read`` returns a dict with these keys:
+
+    - "origin": the host's name.
+    - "phase": "enqueueing", "counting", "converging" or "publishing".
+    - "splits", "bytes": the total size of the input.
+    - "applied", "dead": the numbers of counted and permanently failed splits.
+    - "counted", "inputs": the numbers of bytes and inputs counted so far.
     """
 
     def __init__(self, origin: str, manifest: Manifest) -> None:
@@ -35,7 +39,7 @@ class ProgressReader:
 
     @property
     def size(self) -> dict[str, Any]:
-        """The progress fields that come from the manifest: origin, splits and bytes."""
+        """The progress fields that come from the manifest: "origin", "splits" and "bytes"."""
         manifest = self._manifest
         splits = manifest.total - len(manifest.retracted())
         return {"origin": self._origin, "splits": splits, "bytes": manifest.total_bytes}

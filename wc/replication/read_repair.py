@@ -1,9 +1,10 @@
-"""Read repair, which compares replicas and copies the splits that some of them are missing.
+"""Read repair, which compares replicas and copies any splits that they are missing.
 
-Repair compares the bitmaps of all reachable replicas, fetches each missing delta once and applies
-it wherever it is needed. The cost therefore depends on how much the replicas differ, not on the
-size of the job. If the missing splits have already been compacted, the whole base is copied. Splits
-whose counts a replica has lost are first marked as missing there.
+Repair asks each reachable replica for a bitmap of its splits. It then fetches each missing split
+once and applies it to every replica that lacks it. The cost therefore depends on how much the
+replicas differ, not on the size of the job. If the missing splits have already been compacted, the
+compacted counts are copied as a whole. If a replica lists a split but has lost its counts, the
+split is first marked as missing.
 
 Repair uses the same idempotent merges as commits, so it is safe to interrupt it or to run it
 concurrently with workers or another repair.
@@ -39,15 +40,15 @@ class Report:
     """The result of a repair.
 
     - ``reached``: the names of the replicas that took part.
-    - ``compared``: the number of dots compared.
-    - ``missing``, ``copied``: the number of dots missing and copied, summed over all replicas. A
-      retraction counts separately from the dot itself.
-    - ``dropped``: the number of missing dots postponed because of the rate limit.
+    - ``compared``: the number of splits compared.
+    - ``missing``, ``copied``: the numbers of missing and copied splits, summed over all replicas. A
+      split and its retraction are counted separately.
+    - ``dropped``: the number of missing splits postponed because of the rate limit.
     - ``bytes``: the number of bytes fetched.
-    - ``lost``: the number of dots that a replica had recorded but no longer had counts for.
-    - ``disputed``: the dots with conflicting counts, as ORIGIN/seq (see disputes.py).
-    - ``disputed_bases``: the origins whose bases contain conflicting counts.
-    - ``received``: the number of dots copied to each replica.
+    - ``lost``: the number of splits that a replica listed even though their counts were gone.
+    - ``disputed``: the splits with conflicting counts, as ORIGIN/seq (see disputes.py).
+    - ``disputed_bases``: the hosts whose compacted counts differ between replicas.
+    - ``received``: the number of splits copied to each replica.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -69,9 +70,9 @@ class Report:
 class Repair:
     """A read repair of one job.
 
-    ``sources`` and ``targets`` are replica names and default to all replicas. ``archive`` is this
-    host's archive of compacted deltas, if any, and ``bucket`` is an optional rate limiter. If
-    ``copies`` is False, missing dots are left for a manual repair and are not reported.
+    ``sources`` and ``targets`` are replica names and default to all replicas. Optionally, pass this
+    host's archive of compacted splits as ``archive``, and a rate limiter as ``bucket``. If
+    ``copies`` is False, missing splits are left for a manual repair and are not reported.
     """
 
     def __init__(
@@ -96,7 +97,10 @@ class Repair:
         self._copies = copies
 
     def run(self, *, check: bool = False) -> Report:
-        """Compare the reachable replicas and copy missing dots. With ``check``, only compare."""
+        """Compare the reachable replicas and copy the missing splits.
+
+        If ``check`` is true, nothing is copied.
+        """
         report = Report()
         self._find_lost(report, check)
         for origin in self._origins:
@@ -112,7 +116,10 @@ class Repair:
         return report
 
     def _find_lost(self, report: Report, check: bool) -> None:
-        """Mark dots as missing on targets that lost their counts. With ``check``, only report."""
+        """Find splits whose counts a target replica has lost, and mark them as missing.
+
+        If ``check`` is true, the splits are reported but not marked.
+        """
         targets = self._involved(self._targets)
         statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), targets)
         for name, status in statuses.items():
@@ -122,9 +129,9 @@ class Repair:
         report.missing += report.lost if check else 0
 
     def _recheck(self, origin: str, names: Iterable[str]) -> int:
-        """Rebuild the named replicas' dot sets and digests from their stored counts.
+        """Make the named replicas rebuild their split bitmaps and digests from their counts.
 
-        Return the number of dots whose counts were lost.
+        Returns the number of splits whose counts were lost.
         """
         replicas = self._involved(self._targets.intersection(names))
         lost = self._replicas.ask_all(lambda r: r.job(self._job).recheck(origin), replicas)
@@ -169,9 +176,9 @@ class Repair:
         )
 
     def _lacks(self, have: dict[str, DotSets], side: str) -> dict[str, set[int]]:
-        """For each target, return the missing dots that a source can supply.
+        """For each target replica, return the missing splits that a source can supply.
 
-        ``side`` selects the set to compare, either "applied" or "retracted".
+        ``side`` selects which splits to compare, either "applied" or "retracted".
         """
         offered = bitmap.union([getattr(have[n], side) for n in have if n in self._sources])
         return {
@@ -204,7 +211,10 @@ class Repair:
     def _take_base(
         self, origin: str, name: str, source: str, have: dict[str, DotSets], report: Report
     ) -> int:
-        """Copy the base from ``source`` to ``name``. Return its last dot, or 0 if not copied."""
+        """Copy a host's compacted counts from replica ``source`` to replica ``name``.
+
+        Returns the number of the last split that they cover, or 0 if nothing was copied.
+        """
         giver, taker = self._replicas.by_name[source], self._replicas.by_name[name]
         dots, base = verified_base(giver.job(self._job), self._job, origin)
         if base is None:

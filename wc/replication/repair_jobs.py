@@ -33,10 +33,10 @@ def repair_jobs(
     check: bool = False,
     jobs: Path | None = None,
 ) -> RepairResult:
-    """Repair one job, or all jobs if ``job`` is empty. With ``check``, only compare.
+    """Repair one job, or all jobs if ``job`` is empty.
 
-    ``jobs`` is this host's jobs directory. Its archives may contain deltas that are no longer on
-    any replica.
+    If ``check`` is true, the replicas are only compared. ``jobs`` is this host's jobs directory.
+    The archives there may contain per-split counts that are no longer on any replica.
     """
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)

@@ -1,12 +1,12 @@
-"""Background repair statistics, stored on each host's replica and shown by `fab status`.
+"""Background repair statistics, stored on each replica and shown by `fab status`.
 
-They are saved in a hash field as a JSON object with the keys "at", "rounds", "compared", "missing",
-"copied", "dropped", "bytes", "seconds" and "last". The dot counts, bytes and seconds are totals
-since the daemon started. "at" is the Unix timestamp of the last saved round, and "last" holds the
-figures for that round.
+They are saved in a Redis hash field as a JSON object. The keys "rounds", "compared", "missing",
+"copied", "dropped", "bytes" and "seconds" hold totals since the daemon started. "at" is the Unix
+timestamp of the last saved round, and "last" holds the figures for that round.
 
-Any write causes Redis to save its entire dataset at the next checkpoint. To avoid this, rounds that
-find nothing missing are only included the next time the statistics are saved.
+Any write causes Redis to save its entire dataset at the next checkpoint. A round that finds nothing
+missing therefore does not trigger a write. Its figures are included the next time the statistics
+are saved.
 """
 
 from __future__ import annotations

@@ -93,7 +93,11 @@ class SideBySide:
         return None
 
     def _frequent_word(self, store: ResultStore) -> str | None:
-        """Pick the top published word, falling back to the top word in a base or first split."""
+        """Pick a frequent word to use when comparing replicas.
+
+        This is normally the most frequent published word. If nothing is published yet, the word is
+        taken from a host's compacted counts or from its first split.
+        """
         top, tally = store.published_top(1), kernel.new_tally()
         for origin in self._spec.origins:
             if not top and store.base_bytes(origin) <= MAX_LOOKUP_BYTES:

@@ -76,7 +76,7 @@ class Arrivals(FileSystemEventHandler):
     def begin(self, manifest: StreamManifest, known: int = 0) -> None:
         """Replay the arrival log into the manifest and start watching the directory.
 
-        ``known`` is the highest split number on any replica. If the log stops short of it, new
+        ``known`` is the highest split number on any replica. If the log ends before that split, new
         files cannot be numbered safely, so the directory is not watched.
         """
         for due, *row in json_lines.read(self._job / NAME):
@@ -240,7 +240,10 @@ class Arrivals(FileSystemEventHandler):
             self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
 
     def _may_grow(self, path: str) -> bool:
-        """Return True if a file that arrived unobserved may still be growing."""
+        """Return True if another process may still be writing to the file.
+
+        This only applies to files that arrived while the directory was not being watched.
+        """
         if path not in self._unwatched:
             return False
         with suppress(FileNotFoundError):
@@ -248,7 +251,10 @@ class Arrivals(FileSystemEventHandler):
         return False
 
     def _inspect(self, path: str) -> FileSplit | None:
-        """Return a split for the file, or record why it cannot be counted and return None."""
+        """Return a split for the file.
+
+        If the file cannot be counted, record the reason and return None.
+        """
         file, reason = None, ""
         try:
             file = inspect(path, "whitespace", "replace")
@@ -270,9 +276,10 @@ def _is_link(path: str) -> bool:
 
 
 def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
-    """If ``file`` is a compressed replacement for an earlier input, return that input's split.
+    """Return the split number of the earlier input that was compressed into ``file``.
 
-    Returns 0 otherwise. This relies on tools such as gzip preserving the mtime to the second.
+    Returns 0 if ``file`` does not replace an earlier input. The match relies on tools such as gzip
+    preserving the mtime to the second.
     """
     path = file.path.rpartition(".")[0]
     seq = manifest.latest(path) if file.compression in DECOMPRESSORS else 0

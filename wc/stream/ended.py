@@ -17,7 +17,10 @@ from wc.stream import left_out
 
 
 def fixed_reason(spec: JobSpec) -> str:
-    """Return the reason why a job's files cannot be revised, or "" if they can."""
+    """Explain why a job's files cannot be updated or retracted.
+
+    Returns "" if the job supports these changes.
+    """
     if spec.stream is None:
         return ""
     if spec.stream.schedule.loop:

@@ -1,11 +1,11 @@
-"""Enqueue a stream's splits on schedule, regardless of how fast they are being counted.
+"""Enqueue a stream's splits on schedule, regardless of how fast they are counted.
 
 The load is open-loop, so a slow system shows up as higher latency rather than a lower input rate.
-At the in-flight limit, splits either wait or are dropped. Waiting counts toward their latency, and
-dropped splits are retracted on every replica.
+When too much work is in flight, new splits either wait or are dropped. Time spent waiting is
+included in a split's latency. Dropped splits are retracted on every replica.
 
-Each enqueue call returns the queue length. Because the queue is FIFO, the splits in it are assumed
-to be the most recently sent.
+Each enqueue call returns the queue length, n. Because the queue is FIFO, it is assumed to hold the
+last n splits that were sent.
 """
 
 from __future__ import annotations
@@ -47,9 +47,10 @@ class SplitsLost(Exception):
 
 
 class Injector(threading.Thread):
-    """A thread that enqueues a manifest's splits, starting after the queue's high-water mark.
+    """A thread that enqueues a manifest's splits, resuming after the last one enqueued.
 
-    At the in-flight limit, it drops splits if ``drops_when_full`` is set and waits otherwise.
+    When too much work is in flight, the thread waits. If ``drops_when_full`` is set, it drops
+    splits instead.
     """
 
     def __init__(
@@ -131,13 +132,16 @@ class Injector(threading.Thread):
 
     @property
     def in_flight(self) -> tuple[int, int]:
-        """The number of inputs and bytes that have been sent but are not yet settled."""
+        """The number of inputs and bytes that have been sent but not yet processed."""
         first = max(0, self.high - self.backlog)
         inputs, size = self._manifest.inputs_until, self._manifest.bytes_until
         return inputs(self.high) - inputs(first), size(self.high) - size(first)
 
     def _inject(self) -> None:
-        """Send splits after the queue's high-water mark, which moves back if Redis loses data."""
+        """Send splits on schedule, resuming after the last one that the queue recorded.
+
+        If Redis has lost data, sending therefore resumes from an earlier split.
+        """
         status = self._home.job(self._job).status([self._origin]).origins[self._origin]
         settled = self._settled_before = self._settled()
         self.high = self._queued = status.high
@@ -203,9 +207,10 @@ class Injector(threading.Thread):
             raise SplitsLost
 
     def _ready(self, seq: int, inputs: float = inf, size: float = inf) -> list[DueSplit]:
-        """Return between 1 and CALL_SPLITS splits that are due, starting at ``seq``.
+        """Return a batch of splits that are due, starting at split number ``seq``.
 
-        The last split may push the batch over the ``inputs`` and ``size`` (bytes) limits.
+        The batch holds between 1 and CALL_SPLITS splits. ``inputs`` limits its number of inputs and
+        ``size`` limits its bytes, although the last split may take it over either limit.
         """
         now, manifest = time.time(), self._manifest
         ready: list[DueSplit] = []
@@ -240,7 +245,7 @@ class Injector(threading.Thread):
         return f"{plural(size, 'byte')} in flight" if size >= self._most_bytes else self._fullest
 
     def _measure_memory(self) -> None:
-        """Measure the free memory on each Redis server and divide it equally among the origins."""
+        """Measure each Redis server's free memory and divide it equally among the hosts."""
         settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
         self._memory_until, self._measured_at = inf, time.monotonic()
         for name, info in self._replicas.ask_all(lambda replica: replica.server()).items():
@@ -255,10 +260,10 @@ class Injector(threading.Thread):
         return sum(until(seq) - until(seq - 1) for seq in bitmap.members(splits))
 
     def _shed(self, splits: list[DueSplit]) -> None:
-        """Drop splits by retracting them, skipping any that an earlier attempt already dropped.
+        """Drop splits by retracting them, skipping any that were already dropped.
 
-        The queue's replica must acknowledge the retraction. If no replica recorded it, workers
-        would still count the splits when the stream ends.
+        The replica that holds the queue must acknowledge the retraction. Otherwise, the retraction
+        might not be recorded anywhere, and workers would count the splits when the stream ends.
         """
         new = [due for due in splits if not bitmap.contains(self._settled_before, due.seq)]
         marks = [(due.seq, b"") for due in new]

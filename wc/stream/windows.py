@@ -1,10 +1,10 @@
 """Compute the most frequent words in each time window of a stream.
 
 A split belongs to the window in which it was due, no matter when it is counted. Once all of a
-window's splits are settled, the window is closed and their deltas are added up. Inputs that are
-still unsettled LATE_SECONDS after the window ends are reported as late, but still count toward that
-window. The sum leader (wc/driver/sum_leader.py) closes windows and stores them on every replica so
-that another driver can take over.
+window's splits are finished, their counts are added up and the window is closed. An input that is
+still unfinished LATE_SECONDS after the window ends is reported as late, but still counts toward
+that window. One driver, the sum leader (wc/driver/sum_leader.py), closes the windows. It stores
+them on every replica so that another driver can take over.
 
 When a stream watches a directory, only the watching driver knows which files have arrived. That
 driver closes windows while the stream is running, and the sum leader closes the final windows.
@@ -43,11 +43,11 @@ MAX_LOOKUPS = 100
 
 
 class Windows:
-    """Closes and stores a stream's windows.
+    """Computes and stores the results for each of a stream's time windows.
 
-    ``manifests`` contains the manifests available on this host. The rest are loaded from the
-    replica as they appear. Each call examines only open windows, so the cost does not grow over
-    time.
+    ``manifests`` contains the manifests available on this host. The other manifests are loaded from
+    the replica as they appear. Each call examines only the windows that are still open, so the cost
+    does not grow over time.
     """
 
     def __init__(
@@ -72,10 +72,10 @@ class Windows:
         self._totals: dict[str, int] = {}  # split counts for origins that have finished sending
 
     def close(self, status: JobStatus, away: Set[str]) -> bool:
-        """Close every elapsed window whose splits are settled.
+        """Close every time window that has ended and has no outstanding splits.
 
-        Returns True once all windows are closed and stored on every replica not in ``away``. Raises
-        Unavailable.
+        Returns True once all windows are closed and stored on every replica, apart from the
+        unreachable replicas in ``away``. Raises Unavailable.
         """
         if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
             return False
@@ -135,7 +135,7 @@ class Windows:
         return {number for number, window in found if window is not None}
 
     def _close_one(self, number: int, now: float) -> bool:
-        """Close a window if all of its splits are settled, and return whether it was closed."""
+        """Close a time window if it has no outstanding splits. Return True if it was closed."""
         counted, missing, unsettled = defaultdict[str, dict[int, int]](dict), 0, {}
         for origin, inputs in self._splits(number):
             dots = self._store.settled(origin, list(inputs)) if inputs else []
@@ -157,7 +157,10 @@ class Windows:
         return True
 
     def _share(self, away: Set[str]) -> bool:
-        """Copy missing windows between replicas. Return True if all except ``away`` have them."""
+        """Copy the results for each time window to the replicas that are missing them.
+
+        Returns True if every replica is now up to date, apart from those listed in ``away``.
+        """
         stored = self._replicas.ask_all(lambda r: r.job(self._job).window_numbers())
         for name, numbers in stored.items():
             store = self._replicas.by_name[name].job(self._job)
@@ -185,7 +188,10 @@ class Windows:
             yield origin, {seq: until(seq) - until(seq - 1) for seq in seqs}
 
     def _write(self, number: int, counted: Mapping[str, Mapping[int, int]], missing: int) -> None:
-        """Sum a window's splits and store it. ``missing`` is the number of uncounted inputs."""
+        """Add up the counts for a time window and store the result.
+
+        ``missing`` is the number of inputs that were not counted.
+        """
         tally, available, total = kernel.new_tally(), self._replicas.available(), 0
         for origin, inputs in counted.items():
             seqs = iter(inputs)
@@ -210,7 +216,7 @@ class Windows:
 def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
     """Return the stream's length in seconds, based on when its last split is due.
 
-    ``totals`` holds the final split count for each origin that has finished sending.
+    ``totals`` holds the final number of splits for each host that has finished sending.
     """
     last = {m: min(m.total, totals.get(origin, m.total)) for origin, m in manifests.items()}
     return max((m.due[total - 1] + TICK for m, total in last.items() if total), default=0.0)

@@ -45,8 +45,8 @@ def likely_encoding(content: bytes) -> str:
 def is_wide(content: bytes) -> bool:
     """Return True if ``content`` looks like UTF-16 or UTF-32 without a byte order mark.
 
-    This only detects scripts below U+2000, where the high byte of most code units looks like a
-    control character and the low byte rarely does.
+    This only works for writing systems with code points below U+2000. In such text, the high byte
+    of a code unit usually looks like a control character, whereas the low byte rarely does.
     """
     if 0 not in content:
         return False

@@ -1,12 +1,13 @@
-"""Detect the dialect and the `text` column of a CSV file of tweets from its header.
+"""Read a CSV header to detect the file's dialect and find the column of tweets.
 
-Only the first non-blank line is used, so every reader reaches the same result. It determines:
+Only the first non-blank line is used, so every reader reaches the same result. That line
+determines:
 
 - The separator, which is a comma, `;`, a tab or `|`. A line like `sep=;` may precede the header.
 - The line ending, which is LF, CRLF or CR. A CRLF file may also contain lines that end in LF.
 - Whether separators are followed by padding spaces, which are then ignored.
-- The tweet column, which is the first one named `text`. Failing that, exactly one column must match
-  when case and surrounding spaces are ignored.
+- The tweet column, which is the first one named `text`. Failing that, exactly one column must have
+  that name when case and surrounding spaces are ignored.
 """
 
 from __future__ import annotations
@@ -119,7 +120,10 @@ def find_header(text: str) -> Header | None:
 
 
 def find_plain_header(text: str) -> Header | None:
-    """Like ``find_header``, but require commas, LF and the exact name `text` (version 1 rules)."""
+    """Like ``find_header``, but follow the stricter rules of tokenizer version 1.
+
+    The file must use commas and LF line endings, and the column must be named exactly `text`.
+    """
     plain = _layout(",", "\n")
     if not (line := plain.record.match(text)):
         return None

@@ -44,8 +44,8 @@ _UNIT_BYTES = 4
 def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
     """Find the first word boundary at or after byte `x` in a file of `size` bytes.
 
-    Yield increasing lower bounds, ending with the boundary itself. This lets the caller start
-    reading a long word before its end has been found.
+    Yields the position reached as the search advances. The last value is the boundary itself. This
+    lets the caller start reading a long word before its end has been found.
     """
     if x <= 0 or x >= size:
         yield 0 if x <= 0 else size
@@ -60,7 +60,10 @@ def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
 
 
 def _unit_boundary(data: bytes, x: int) -> int:
-    """Return the first boundary between units at or after x. `x` is at most 4."""
+    """Return the first character boundary at or after offset `x`, which is at most 4.
+
+    An invalid UTF-8 sequence is treated as one character.
+    """
     for lead in range(x, max(x - _UNIT_BYTES, -1), -1):
         if not 0x80 <= data[lead] <= 0xBF:
             unit = _UNIT.match(data, lead)

@@ -46,7 +46,8 @@ class WordStream(Protocol):
     def feed(self, text: str) -> list[str]:
         """Consume a chunk of text and return the words that are now complete, in order.
 
-        Raises WordTooLong, but may miss an oversized word that lies entirely within one chunk.
+        Raises WordTooLong if a word exceeds the length limit. Words that lie entirely within one
+        chunk are not always checked.
         """
 
     def finish(self) -> list[str]:
@@ -82,10 +83,11 @@ class Whitespace(Generic[AnyStr]):
         return self._complete([], False, False)
 
     def _complete(self, runs: list[AnyStr], continues: bool, open_ended: bool) -> list[AnyStr]:
-        """Join a chunk's `runs` to any unfinished word and return the completed words.
+        """Return the words that a chunk completes, including one carried over from earlier.
 
-        `continues` is True if the chunk starts mid-word. `open_ended` is True if it ends mid-word,
-        in which case the last run is held back.
+        `runs` holds the chunk's words and word fragments. `continues` is True if the chunk starts
+        mid-word. `open_ended` is True if it ends mid-word, in which case the last fragment is kept
+        for the next call.
         """
         if self._fragments:
             if continues:
@@ -171,7 +173,7 @@ class _MarkedLetters(Whitespace[str]):
     _lower = staticmethod(str.lower)
 
     def _finished(self, words: list[str]) -> list[str]:
-        """Lowercase words and strip stray marks, such as those left over from an emoji."""
+        """Lowercase words and strip stray combining marks, such as those left by an emoji."""
         for index, word in enumerate(words):
             if not word[0].isalpha():
                 begin = (at for at, character in enumerate(word) if character.isalpha())
@@ -187,10 +189,11 @@ class _KnownLetters(_MarkedLetters):
 
     @staticmethod
     def _lower(word: str, /) -> str:
-        """Lowercase a word, using final sigma only at the end of a multi-letter word.
+        """Lowercase a word, handling the Greek letter sigma consistently.
 
-        `str.lower` decides this from the case properties of neighboring characters, which vary
-        between Unicode versions.
+        The final form of sigma is used only at the end of a word with more than one letter.
+        `str.lower` chooses the form from the case properties of neighboring characters, and those
+        properties vary between Unicode versions.
         """
         if "\u03a3" in word:
             word = re.sub("(?<=.)\u03a3$", "\u03c2", word).replace("\u03a3", "\u03c3")
@@ -198,7 +201,10 @@ class _KnownLetters(_MarkedLetters):
 
 
 class _Kept(dict[int, int]):
-    """A `str.translate` table that replaces all but letters, marks and joiners with spaces."""
+    """A `str.translate` table that keeps letters, combining marks and joiners.
+
+    Every other character becomes a space.
+    """
 
     def __missing__(self, code: int) -> int:
         kept = category(chr(code))[0] in "LM" or chr(code) in JOINERS
@@ -210,7 +216,7 @@ _KEPT = _Kept()
 
 
 def _marked(text: str) -> list[str]:
-    """Return the runs of letters, marks and joiners."""
+    """Split text into runs of letters, combining marks and zero-width joiners."""
     return text.translate(_KEPT).split()
 
 
@@ -220,7 +226,7 @@ class _Unmarked(Whitespace[str]):
 
 
 def compose(word: str, rules: int) -> str:
-    """Normalize a word as required by version ``rules`` of the tokenizers."""
+    """Apply Unicode normalization to a word. ``rules`` is the tokenizer version."""
     composed = word if rules == 1 else normalize("NFC", word)
     if rules < 3 or composed == word:  # every part of an NFC string is also in NFC
         return composed

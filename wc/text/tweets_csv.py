@@ -114,7 +114,7 @@ class Tweets:
             )
 
     def _keep(self, rest: str) -> None:
-        """Buffer unparsed text until it has doubled in size.
+        """Buffer unparsed text, and postpone parsing until the buffer has doubled in size.
 
         This avoids quadratic time when a long record arrives in many chunks.
         """

@@ -1,9 +1,9 @@
 """Export a replica's jobs to a state file (wc/transfer/records.py).
 
-The replica can stay in use during an export. Its sets of applied and retracted dots only grow, so
-at worst the file is missing the latest changes. Only a base and its metadata need to be read
-consistently. If compaction advances the base before all later deltas have been read, the new base
-is written as well, and readers merge the two in order.
+The replica can stay in use during an export. Its sets of applied and retracted splits only grow, so
+at worst the file is missing the latest changes. Only the compacted counts and their metadata have
+to be read consistently. If a split is compacted before it has been exported, the new compacted
+counts are written as well. Readers merge the old and new versions in order.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ def _write(path: Path, replica: Replica, specs: Iterable[JobSpec]) -> int:
 
 
 class _Origin:
-    """The exporter for one origin's share of a job."""
+    """The exporter for one host's share of a job."""
 
     def __init__(self, writer: Writer, replica: Replica, job: str, origin: str) -> None:
         self._writer = writer
@@ -119,7 +119,7 @@ class _Origin:
         self._written = bytearray()  # dots that are in the file
 
     def write(self) -> int:
-        """Write the origin's state and return the number of splits exported."""
+        """Write this share of the job to the file and return the number of splits exported."""
         job, origin = self._job, self._origin
         self._write_metadata()
         for _ in range(TRIES):
@@ -157,7 +157,7 @@ class _Origin:
             write(self._writer, ManifestCopy(job, origin, copy[1]))
 
     def _write_base(self, dots: DotSets) -> bool:
-        """Write the base. Return False if it has advanced since ``dots`` was read."""
+        """Write the compacted counts. Return False if they changed after ``dots`` was read."""
         if not dots.through:
             return True
         current, packed = self._store.base(self._origin)
@@ -171,7 +171,10 @@ class _Origin:
         return True
 
     def _write_dots(self, bits: bytes, *, retracted: bool) -> None:
-        """Write the available deltas for the dots in ``bits``, skipping any already written."""
+        """Write the counts for each split in the bitmap ``bits``.
+
+        A split is skipped if it was already written or its counts are unavailable.
+        """
         seqs = list(bitmap.members(bitmap.difference(bits, self._written)))
 
         def fetch(batch: list[int]) -> list[bytes | None]:

@@ -41,14 +41,14 @@ RETRACT_DOTS = 500
 def merge_file(
     replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str, jobs: Path
 ) -> dict[str, Any]:
-    """Merge one job from a state file into the target replicas, or all jobs if ``job`` is empty.
+    """Merge jobs from a state file into the target replicas.
 
-    ``jobs`` is this host's jobs directory, whose archives may contain deltas that the replicas
-    need.
+    ``job`` names the job to merge. If it is empty, all jobs are merged. ``jobs`` is this host's
+    jobs directory. The archives there may contain per-split counts that the merge requires.
 
-    Return {"jobs", "targets": {replica: {"copied", "left", "digests": {job: digest}}}}. "copied" is
-    the number of dots added to the replica, and "left" is the number still missing. A dot that is
-    both applied and retracted counts twice.
+    Returns {"jobs", "targets": {replica: {"copied", "left", "digests": {job: digest}}}}. "copied"
+    is the number of splits added to the replica, and "left" is the number still missing. A split
+    and its retraction are counted separately.
 
     Raises StateError, Unavailable or Rejected. A corrupt file is rejected before anything is
     merged.
@@ -168,7 +168,7 @@ class _Merge:
             bitmap.add(self._positive[record.job, origin], seq)
 
     def _base(self, record: Base) -> None:
-        """Install the file's base, but only if it covers dots that the replica is missing."""
+        """Install the file's compacted counts if they include splits that the replica lacks."""
         job, origin, through = record.job, record.origin, record.through
         excluded = record.excluded
         in_file = bitmap.union([self._positive[job, origin], bitmap.bits_up_to(through)])

@@ -34,7 +34,7 @@ class JobRecord(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """A completed revision of an origin's manifest, with its total and retracted split counts."""
+    """The final numbers of splits and retractions in one revision of a host's manifest."""
 
     job: str
     origin: str
@@ -44,7 +44,7 @@ class Seal(NamedTuple):
 
 
 class ManifestCopy(NamedTuple):
-    """A packed copy of an origin's manifest."""
+    """A compressed copy of a host's manifest."""
 
     job: str
     origin: str
@@ -57,10 +57,10 @@ class ManifestCopy(NamedTuple):
 
 
 class Base(NamedTuple):
-    """An origin's compacted counts.
+    """The combined counts of a host's splits 1 to ``through``, produced by compaction.
 
-    This is the sum of dots 1..``through``, minus the dots in the ``excluded`` bitmap. ``digest``
-    covers the whole range.
+    The splits in the ``excluded`` bitmap are left out of the counts, but ``digest`` still covers
+    them.
     """
 
     job: str
@@ -72,7 +72,10 @@ class Base(NamedTuple):
 
 
 class Dots(NamedTuple):
-    """A batch of (seq, delta) pairs. ``retracted`` is True if these splits were retracted."""
+    """A batch of (split number, counts) pairs.
+
+    ``retracted`` is True if these splits were retracted.
+    """
 
     job: str
     origin: str
@@ -81,7 +84,7 @@ class Dots(NamedTuple):
 
 
 class RetractedDots(NamedTuple):
-    """A bitmap of an origin's retracted splits."""
+    """A bitmap of a host's retracted splits."""
 
     job: str
     origin: str
@@ -163,7 +166,10 @@ def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, b
 
 
 def _checked(table: str, row: Row, origins: dict[str, tuple[str, ...]]) -> tuple[str, Row]:
-    """Validate a row and return it, or raise StateError. Job rows also update ``origins``."""
+    """Validate a row and return it, or raise StateError.
+
+    If the row describes a job, the job's hosts are recorded in ``origins``.
+    """
     try:
         _check(table, row, origins)
     except SpecError as error:

@@ -70,7 +70,11 @@ def reason(error: Exception) -> str:
 
 
 def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part]]:
-    """Divide the files among processes, giving each part to the least loaded process."""
+    """Divide the files evenly among processes.
+
+    Large local files are cut into parts where possible. Each file or part goes to the process with
+    the fewest bytes so far.
+    """
     processes = min(len(os.sched_getaffinity(0)), sum(size for _, size in files) // PART_BYTES)
     if processes < 2:
         return [[file for file, _ in files]]

@@ -1,8 +1,9 @@
 """Recount a job's input and compare the result with a replica, word by word.
 
 The recount (wc/verify/serial_count.py) takes its file list from the job's manifests, but does not
-use the workers' counting code. The result is compared with both the replica's merged deltas and its
-published sorted set. For jobs without deltas, only the sorted set is checked.
+use the workers' counting code. The result is compared with the sum of the replica's per-split
+counts, and with the totals published in its sorted set. If a job does not store per-split counts,
+only the sorted set is checked.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def recount(
     progress: Callable[[int], None] | None = None,
     dropped: bytes = b"",
 ) -> dict[str, Any]:
-    """Recount an origin's input and write {word: count} to ``out`` as JSON.
+    """Recount one host's input and write {word: count} to ``out`` as JSON.
 
     ``dropped`` is a bitmap of the splits that a stream dropped. Raises NotVerifiable if an input
     file has changed or cannot be read.
@@ -55,9 +56,10 @@ def recount(
 def recount_table(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, out: Path, progress: Progress
 ) -> dict[str, Any]:
-    """Recount several origins and write the totals as a table (wc/verify/word_table.py).
+    """Recount the input of several hosts and write the totals to ``out``.
 
-    Each item in ``origins`` is a manifest and a bitmap of its dropped splits.
+    Each item in ``origins`` holds a host's manifest and a bitmap of its dropped splits. See
+    wc/verify/word_table.py for the output format.
     """
     counts, answer = _recount(origins, spec, out.parent, progress)
     with out.open("wb") as table:
@@ -126,12 +128,14 @@ def _update_hint(spec: JobSpec) -> str:
 def compare(
     store: ResultStore, spec: JobSpec, expected: Mapping[str, int], limit: int
 ) -> dict[str, Any]:
-    """Compare a replica's merged deltas, published set and extent with the expected counts.
+    """Compare a replica's counts with the expected counts.
 
-    If the job publishes only its top words, the set must contain exactly those words. The result
-    has these keys:
+    This checks three sources: the sum of the per-split counts ("merged"), the sorted set of totals
+    ("published") and the record of how many words that set contains ("extent"). If the job
+    publishes only its top words, the set must contain exactly those words. The result has these
+    keys:
 
-    - "merged": the number of words in the deltas, or None if the job has no deltas.
+    - "merged": the number of words in the sum, or None if the job stores no per-split counts.
     - "published": the number of published words.
     - "different": the number of differences.
     - "differences": the first ``limit`` differences, as [source, word, expected, found]. If the
@@ -175,7 +179,7 @@ def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> 
 def _without_differences(
     store: ResultStore, spec: JobSpec, table: Iterable[word_table.Columns]
 ) -> dict[str, Any] | None:
-    """Return the same result as `compare` if the replica is correct, or None if it differs."""
+    """Return the same result as `compare` if all counts match, or None otherwise."""
     merged = _merged(store, spec) if spec.has_deltas else None
     published = dict(store.published())
     # If the set is full and its counts are correct, words below its minimum can be ignored.

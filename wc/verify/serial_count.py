@@ -270,7 +270,10 @@ def _lower(word: str, rules: int) -> str:
 
 
 def _known_and_later(word: str) -> list[str]:
-    """Split a word at characters that are not in Unicode 14.0, keeping them at odd indices."""
+    """Split a word at each character that is not in Unicode 14.0.
+
+    Those characters are kept, and appear at the odd indices of the returned list.
+    """
     return [word] if word.isascii() else later_character().split(word)
 
 

@@ -32,7 +32,8 @@ class _Dialect(NamedTuple):
 def count(lines: Iterable[str], rules: int = 2) -> Counter[str]:
     """Count the words in a CSV file. Raises ValueError if it is malformed.
 
-    Version 1 of the ``rules`` assumes commas and LF line endings instead of detecting the dialect.
+    ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
+    detecting the dialect.
     """
     counts: Counter[str] = Counter()
     lines = iter(lines)
@@ -93,7 +94,10 @@ def _default_dialect(begin: str) -> _Dialect:
 
 
 def _detect_dialect(begin: str) -> _Dialect:
-    """Detect the dialect from the start of a file. Raises ValueError without a `text` column."""
+    """Detect the CSV dialect from the start of a file.
+
+    Raises ValueError if there is no `text` column.
+    """
     lines = re.findall(r"[^\r\n]*(?:\r*\n|\r+)|[^\r\n]+$", begin[:1_000_000])
     separators = ",;\t|"
     before = list(takewhile(lambda line: not line.strip(" \t\r\n"), lines))

@@ -1,9 +1,12 @@
 """Alternative ways to commit a split's counts (docs/labs.md).
 
-The default variant commits a delta, which makes commits idempotent and replicas mergeable. The
-other variants exist for comparison on a single replica. They update the published sorted set
-directly and settle the split with an empty delta. Two of them are not atomic, so if a worker dies
-partway through, the worker that takes over the split adds the same counts again.
+The default variant stores each split's counts separately, as a delta. This makes commits idempotent
+and replicas mergeable.
+
+The other variants exist for comparison on a single replica. They update the published totals
+directly, and commit an empty delta to mark the split as done. Two of these variants are not atomic.
+If a worker dies partway through such a commit, the worker that takes over the split adds the same
+counts again.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ EMPTY = kernel.new_tally().pack()
 
 
 class Deltas:
-    """Commits each split as a delta. The driver later builds the sorted set from the deltas."""
+    """Commits each split's counts separately. The driver adds them up later."""
 
     def __init__(self, crash: CrashPoints) -> None:
         self.crash = crash
@@ -40,12 +43,15 @@ class Deltas:
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
     ) -> list[bool]:
-        """Commit splits from one origin. See ResultStore.commit for the arguments and result."""
+        """Commit splits from one host. See ResultStore.commit for the arguments and result."""
         return store.commit(origin, commits, settle=settle)
 
 
 class OneCall(Deltas):
-    """Settles the split and adds its counts in one call, unless the split is already settled."""
+    """Adds a split's counts and marks it as done in a single Redis call.
+
+    If the split is already done, its counts are not added again.
+    """
 
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
@@ -54,7 +60,7 @@ class OneCall(Deltas):
 
 
 class Pipeline(Deltas):
-    """Adds the split's counts in one pipeline, then settles the split in another call."""
+    """Adds a split's counts in one pipeline, then marks it as done in a separate call."""
 
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
@@ -75,7 +81,7 @@ class Pipeline(Deltas):
 
 
 class PerWord(Deltas):
-    """Sends one increment per word while reading the split, then settles the split."""
+    """Sends one increment per word while reading a split, then marks the split as done."""
 
     def count(self, store: ResultStore, spec: JobSpec, pieces: Iterable[bytes]) -> bytes:
         try:

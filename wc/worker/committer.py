@@ -59,9 +59,12 @@ class Committer:
     ) -> list[bool]:
         """Commit splits from one queue, waiting indefinitely for ``write_quorum`` replicas.
 
-        Returns whether each split was new to the queue's replica, or to another replica if that one
-        did not respond. A write that times out may or may not have succeeded, so it is resent. This
-        is safe because commits are idempotent, except in the non-atomic variants. Raises
+        Returns one flag per split, which is True if the split had not been committed before. The
+        flags come from the replica that holds the queue. If it did not respond, they come from
+        another replica.
+
+        A write that times out may or may not have succeeded, so it is resent. This is safe because
+        commits are idempotent, unless the job uses a non-atomic commit variant. Raises
         ShutdownRequested if the worker is stopped while waiting.
         """
         origin, home = claims[0].origin, claims[0].home

@@ -1,7 +1,8 @@
-"""Count a claimed split, producing either a delta or a description of the failure.
+"""Count a claimed split, producing either its counts or a description of the failure.
 
-A delta depends only on the split's bytes, so bad input is a permanent failure that every worker
-would run into. After any other failure, a worker retries the split when its lease expires.
+The counts depend only on the split's bytes. Bad input would therefore fail on every worker, so it
+is treated as a permanent failure. After any other failure, the split is retried when its lease
+expires.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class TaskFailed(Exception):
 
 
 class TooManyWords(ValueError):
-    """A split's delta exceeds the maximum size of a Redis value."""
+    """A split's encoded counts exceed the maximum size of a Redis value."""
 
 
 #: Errors that retrying cannot fix, such as bad, changed or missing input.
@@ -80,7 +81,7 @@ class Pieces(Protocol):
     def __iter__(self) -> Iterator[bytes]: ...
 
     def place(self, offset: int, /) -> tuple[str, int]:
-        """Convert a stream offset to a file path and an offset within that file."""
+        """Convert an offset in the split's data to a file path and an offset in that file."""
 
     def close(self) -> None: ...
 

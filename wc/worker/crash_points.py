@@ -1,9 +1,9 @@
-"""Crash points, which are named places in the worker's code where it can be made to crash.
+"""Crash points, which are named places in the code where a worker can be killed.
 
-A random kill almost always hits a worker while it is counting, but protocol bugs hide in much
-narrower windows. Crash points let you target those windows directly.
+A random kill almost always happens while the worker is counting, but protocol bugs show up only
+during much briefer steps. Crash points let you target those steps directly.
 
-The worker reads its crash settings from a file at startup and on SIGUSR1. An unarmed crash point
+The worker reads its crash settings from a file at startup and on SIGUSR1. A disabled crash point
 costs one comparison. The worker kills itself with SIGKILL, so no signal handlers or `finally`
 blocks run, just as in a power cut.
 """
@@ -54,7 +54,7 @@ class CrashPoints:
     def reload(self, *_: object) -> None:
         """Reload the crash settings. This also serves as the SIGUSR1 handler.
 
-        If the settings are invalid, the error is logged and no crash point is armed.
+        If the settings are invalid, the error is logged and all crash points are disabled.
         """
         self._at = None
         try:
@@ -76,7 +76,10 @@ class CrashPoints:
         return self._at == name
 
     def at(self, name: str) -> None:
-        """Kill this process with the configured probability if crash point ``name`` is armed."""
+        """Kill this process if the crash point ``name`` is enabled.
+
+        The crash happens at random, with the configured probability.
+        """
         if self._at == name and self._random.random() < self._probability:
             # Let only one thread through. RepeatFilter would drop a second thread's warning, so
             # that thread could kill the process before the first warning is written.
@@ -88,7 +91,7 @@ class CrashPoints:
                 os.kill(os.getpid(), signal.SIGKILL)
 
     def with_crash_point(self, pieces: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield each chunk, checking the while-counting crash point after it."""
+        """Yield the chunks, checking the "while-counting" crash point after each one."""
         for piece in pieces:
             yield piece
             self.at("while-counting")

@@ -49,7 +49,10 @@ class Worker:
         self._last_wake = b"0"
 
     def run(self, job: str | None = None) -> None:
-        """Process splits until asked to stop or, if ``job`` is given, until that job is settled."""
+        """Process splits until asked to stop.
+
+        If ``job`` is given, return as soon as that job has no splits left.
+        """
         while not self.stopping:
             jobs = [spec for spec in self._jobs.specs() if job in (None, spec.name)]
             jobs = [spec for spec in jobs if self.accepts_job(spec)]
@@ -70,8 +73,8 @@ class Worker:
     def accepts_job(self, spec: JobSpec) -> bool:
         """Return True if this worker should work on the job.
 
-        A job can be restricted to specific workers. The restriction is lifted while any of their
-        hosts is unreachable, because the job might otherwise never finish.
+        A job can be restricted to specific workers. While one of those workers is on an unreachable
+        host, the restriction is lifted, because the job might otherwise never finish.
         """
         if not spec.workers or self._place in spec.workers:
             return True

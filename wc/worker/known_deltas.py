@@ -16,11 +16,13 @@ from wc.backends.replica_set import ReplicaSet
 def known_deltas(
     replicas: ReplicaSet, job: str, claims: Sequence[Claim], *, fetch: bool = True
 ) -> tuple[dict[int, bytes], set[int]]:
-    """Return the existing deltas for these claims, and the splits that can be skipped entirely.
+    """Find out which of the claimed splits do not have to be counted.
 
-    Splits are identified by sequence number, so all claims must come from the same queue. Retracted
-    and compacted splits can be skipped. If ``fetch`` is false, so can any split that is already on
-    a replica.
+    Returns the counts that could be copied from a replica, and the set of splits to skip entirely.
+    Retracted and compacted splits are always skipped. If ``fetch`` is false, nothing is copied, and
+    every split that is already on a replica is skipped.
+
+    Splits are identified by sequence number, so all claims must come from the same queue.
     """
     origin, seqs = claims[0].origin, [claim.seq for claim in claims]
     copies: dict[int, bytes] = {}

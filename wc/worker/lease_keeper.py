@@ -1,8 +1,8 @@
 """Renew a worker's leases in the background while it counts.
 
-A dead or paused worker stops renewing, so its splits become available when the leases expire. A
-slow worker keeps renewing and holds on to its splits. Losing a lease during a long stall causes
-duplicate work but never a wrong result, because each dot is applied only once.
+A dead or paused worker stops renewing its leases, so its splits become available when the leases
+expire. A slow worker keeps renewing them and holds on to its splits. Losing a lease during a long
+stall causes duplicate work but never a wrong result, because each split is applied only once.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class LeaseKeeper:
                 self._lost.discard(_key(job, claim))
 
     def lost(self, job: str, claim: Claim) -> bool:
-        """Return True if another worker has taken over or settled the split."""
+        """Return True if another worker has taken over or finished the split."""
         return _key(job, claim) in self._lost
 
     def close(self) -> None:

@@ -116,7 +116,10 @@ class Stepper:
     # Claim.
 
     def _claim(self, spec: JobSpec) -> list[Claim]:
-        """Claim splits from the first queue that has any, or return an empty list."""
+        """Claim splits from the first queue with work available.
+
+        Returns an empty list if there is nothing to claim.
+        """
         refusal = ""
         for replica, request in self._requests(spec):
             if self._stopping():
@@ -136,11 +139,14 @@ class Stepper:
         return []
 
     def _requests(self, spec: JobSpec) -> Iterator[tuple[Replica, Request]]:
-        """Yield the ways to find work, in order of preference.
+        """Yield the requests that the worker can make to claim splits, best first.
 
-        The worker tries its local queue and expired leases first, then those of other hosts if
-        files are shared, and finally speculative copies of stragglers. Streams wake workers very
-        often, so for a stream the full search runs only every SEARCH_SECONDS or after a full batch.
+        The worker first looks for new splits and expired leases on its own host. If the input files
+        are shared, it then tries the other hosts. As a last resort, it runs a speculative copy of a
+        straggler.
+
+        A stream wakes its workers very often, so they usually check only the local queue. They run
+        the full search every SEARCH_SECONDS, or after claiming a full batch.
         """
         host, limit = self._config.host, self._config.max_deliveries
         lease_ms = int(self._config.lease_seconds * 1000)

@@ -87,8 +87,8 @@ class Task:
     def _is_obsolete(self) -> bool:
         """Return True if the job already completed and its intermediate files were removed.
 
-        This happens when Redis loses the task's counters afterward. The output is unaffected, so
-        the task does not need to run again.
+        A task can be queued again if Redis loses its counters after the job completes. The output
+        is unaffected, so the task does not have to be rerun.
         """
         if os.path.exists(self._tasks.folder):
             return False

@@ -1,8 +1,8 @@
 """The code that runs inside a map or reduce task's process.
 
 The task and its subprocesses form a process group, which is killed if the worker exits. The app's
-output goes to a log in the job directory. This module avoids importing the Redis client, which
-would take longer than many tasks.
+output goes to a log in the job directory. This module does not import the Redis client, because the
+import alone would take longer than many tasks take to run.
 """
 
 from __future__ import annotations
@@ -30,8 +30,9 @@ EXPECTED_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
 def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> None:
     """Run a map task if ``task`` is a name, or a reduce task if it is a number.
 
-    The path of each small file is sent to the worker before the file is read. The final message is
-    [counters] on success, or [{}, reason] on failure.
+    Messages go to the worker through ``sender``. If the split consists of several small files, each
+    path is sent before the file is read. The final message is [counters] on success, or [{},
+    reason] on failure.
     """
     os.setpgid(0, 0)
     gc.set_threshold(100_000)  # most objects live until the task finishes, so collect rarely

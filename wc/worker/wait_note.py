@@ -20,7 +20,7 @@ class WaitNote:
         self._written: dict[str, tuple[str, float]] = {}  # job -> reason, monotonic seconds
 
     def write(self, job: str, reason: str) -> None:
-        """Record why the worker is waiting, or pass "" when it resumes."""
+        """Record why the worker is waiting. An empty reason means that it has resumed."""
         known, at = self._written.get(job, ("", 0.0))
         if reason == known and (not reason or time.monotonic() - at < REPEAT_SECONDS):
             return

@@ -97,7 +97,7 @@ def _hosts(path: str) -> list[str]:
 
 
 def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, list[Cuts]]:
-    """Return a description of the selection, and the sets of links to test.
+    """Select the sets of links to test, and return (description, sets).
 
     Raises UsageError for an unknown link.
     """

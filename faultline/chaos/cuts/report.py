@@ -29,7 +29,8 @@ class Trial:
 
     - ``before``: the number of splits applied before the partition.
     - ``after``: the number of splits remaining when the partition started.
-    - ``is_long``: whether the partition outlasted the lease and adoption timeouts.
+    - ``is_long``: whether the partition lasted long enough for leases to expire and for hosts to
+      take over each other's splits.
     - ``replay``: a command that reproduces the trial.
     """
 
@@ -67,7 +68,11 @@ def words(links: Iterable[Cut]) -> str:
 
 @dataclass
 class Coverage:
-    """The trials run so far, out of ``chosen_sets`` planned. ``chosen`` describes the selection."""
+    """The trials that have been run so far.
+
+    ``chosen_sets`` is the number of link sets to test, and ``chosen`` describes how they were
+    selected.
+    """
 
     chosen_sets: int
     chosen: str
@@ -80,7 +85,11 @@ class Coverage:
         return [trial for trial in self.trials if trial.problem]
 
     def result(self) -> AnyResult:
-        """Return the result: failed if any count was wrong, unknown if sets remain untested."""
+        """Return the overall result of the trials.
+
+        The result is a failure if any count was wrong, or unknown if some sets of links remain
+        untested.
+        """
         found = self.as_dict()
         if found["not_exact"]:
             return Result(found, failed="At least one set of links produced incorrect counts.")
@@ -114,7 +123,7 @@ class Coverage:
 
 
 def _row(links: int, trials: list[Trial]) -> dict[str, Any]:
-    """Summarize the trials that blocked a given number of links as one table row."""
+    """Build a table row that summarizes the trials with a given number of blocked links."""
     return {
         "links": links,
         "run": len(trials),

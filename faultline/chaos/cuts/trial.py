@@ -19,9 +19,10 @@ SHORT, BEYOND = 1.0, 4.0
 
 
 def tried(runner: Runner, links: Cuts) -> Trial:
-    """Test a set of links, retrying if the partition did not happen mid-job.
+    """Block a set of links during a job, retrying if the partition did not start mid-job.
 
-    One set in each equivalence class gets a long partition.
+    Sets that differ only in host names are equivalent, so only one of them is blocked for long
+    enough to let leases expire.
     """
     inventory, began = runner.inventory, time.monotonic()
     is_long = links == representative(links, [host.name for host in inventory.hosts])

@@ -47,8 +47,8 @@ POWER_CUT = replace(
 class _HostInjection(LastingInjection):
     """Injects one fault into several hosts.
 
-    As with partitions, the fault's ID doubles as its target, so that a new fault does not replace
-    an earlier one.
+    A new fault normally replaces an earlier one on the same target. To prevent that, each fault
+    uses its own ID as the target name, as partitions do.
     """
 
     def __init__(self, request: FaultCall, kind: Kind) -> None:
@@ -85,7 +85,11 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
 
 
 class _PowerCut(_HostInjection):
-    """Freezes all target hosts before killing any, so that none can react to another's death."""
+    """Cuts the power to the target hosts.
+
+    All of them are frozen before any is killed, so that no target can react to the failure of
+    another.
+    """
 
     def __init__(self, request: FaultCall) -> None:
         super().__init__(request, POWER_CUT)
@@ -93,9 +97,10 @@ class _PowerCut(_HostInjection):
         self._answer["killed"], self._answer["shortened"] = [], {}
 
     def moment(self) -> float | None:
-        """Pick a time for the power cut that is late enough for every host to get the request.
+        """Pick a time for the power cut, late enough for every host to receive the request.
 
-        Return None if any host fails the disk check.
+        When several hosts are targeted, their disks are checked first. Return None if a check
+        fails.
         """
         if len(self.targets) == 1 or self.answer["dry_run"]:
             return 0.0

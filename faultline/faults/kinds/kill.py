@@ -1,4 +1,7 @@
-"""`fab kill`: send SIGKILL to a program, which restarts either immediately or at a deadline."""
+"""`fab kill`: send SIGKILL to a program.
+
+The program restarts immediately, or after the time given with --for.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ KILL_REDIS = KILL.short("kill-redis", "redis", ends="kill-redis --off", drawn_as
 
 
 def lasting_kill() -> Kind:
-    """Return the `Kind` for `kill --for`, which hosts record as "kill" for any target."""
+    """Return the `Kind` for `kill --for`, which keeps a program down for a set time.
+
+    Hosts record this fault as "kill", whichever program it targets.
+    """
     return replace(KILL, ends="start", lasts=True)
 
 

@@ -122,10 +122,10 @@ def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Par
 def _measure(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
 ) -> None:
-    """Measure reachability, and report an error for any link that should be down but is not.
+    """Measure reachability, and report an error for any blocked link that still works.
 
-    `until` is the partition's deadline on the monotonic clock. A measurement that finishes after
-    the deadline is inconclusive.
+    `until` is the time at which the partition heals, on the monotonic clock. A measurement that
+    finishes after that time is inconclusive.
     """
     inventory = hosts.inventory
     ports = spec.ports or (inventory.redis.port,)

@@ -31,9 +31,9 @@ TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
 def slow(
     request: FaultCall, cpu: QuantityOption, to: QuantityOption, unmeasured: bool
 ) -> Result[Begun]:
-    """Apply a CPU limit and check that it works.
+    """Apply a CPU limit, then measure CPU usage to check that the limit works.
 
-    A limit that has no effect is an error, unless it expired during the measurement.
+    Report an error if the limit has no effect, unless it expired during the measurement.
     """
     with LastingInjection(request, SLOW) as fault:
         limits = _limits(fault, cpu, to)

@@ -51,10 +51,10 @@ def choose_backend(
 def measure(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned], until: float
 ) -> None:
-    """Measure round-trip times between all hosts, and report an error for any that are too short.
+    """Measure round-trip times between all hosts to check that the delay took effect.
 
-    `until` is the partition's deadline on the monotonic clock. A measurement that finishes after
-    the deadline is inconclusive.
+    Report an error for any round trip that is too fast. `until` is the time at which the delay
+    ends, on the monotonic clock. A measurement that finishes after that time is inconclusive.
     """
     inventory = hosts.inventory
     seconds = min(2 * (spec.delay + spec.jitter) + SPARE_SECONDS, LONGEST_SECONDS)

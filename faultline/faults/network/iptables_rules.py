@@ -61,7 +61,7 @@ class PartitionSpec:
 
     @property
     def shaped(self) -> bool:
-        """True if the senders need a tc queue."""
+        """True if the sending hosts must shape their traffic with `tc`."""
         return bool(self.rate or (self.delay and not self.by_nfqueue))
 
 
@@ -78,7 +78,10 @@ def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
 def plan(
     inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
 ) -> FaultPlan:
-    """Return the plan for one of the affected hosts. `tag` has 6 hexadecimal digits."""
+    """Return the plan for applying a partition on one host.
+
+    `tag` must be a string of six hexadecimal digits.
+    """
     if not capabilities(inventory).has_firewall:
         return stalls.plan(inventory, host, spec.cuts, spec.links, name)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
@@ -141,9 +144,10 @@ def plan(
 def _exempt(
     inventory: Inventory, host: Host, peers: list[Host], table: str, hook: str
 ) -> list[Rule]:
-    """Return rules that allow SSH traffic in both directions.
+    """Return rules that allow SSH traffic to and from `peers`.
 
-    The controller may be running on one of the peers, or using one as a jump host.
+    Blocking SSH could lock out the controller, which may be running on one of the peers or using
+    one as a jump host.
     """
     if capabilities(inventory).is_local:
         return []

@@ -54,9 +54,10 @@ def refusal(inventory: Inventory) -> str:
 def parse_partition(
     inventory: Inventory, options: PartitionOptions
 ) -> tuple[PartitionSpec, str, int | None]:
-    """Parse the options into a partition, the options that reproduce it, and its random seed.
+    """Parse the options of `fab partition`.
 
-    By default, the last host is isolated. Raises UsageError if the options are invalid.
+    Return the partition, the options needed to reproduce it, and its random seed. By default, the
+    last host is isolated. Raises UsageError if the options are invalid.
     """
     packet_options = any(
         v is not None for v in (options.loss, options.rate, options.delay, options.port)

@@ -37,7 +37,10 @@ def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int]
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:
-    """Return the column name for a host and port: h1 for the Redis port, otherwise h1:7000."""
+    """Return a column heading for a host and port, such as "h1:7000".
+
+    The port is omitted if it is the Redis port.
+    """
     return host if port == inventory.redis.port else f"{host}:{port}"
 
 
@@ -70,8 +73,8 @@ def await_connectivity(
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure reachability until all hosts are connected or PROOF_SECONDS have passed.
 
-    This gives Redis time to start. It does not wait for Redis on the `stopped` hosts, where a fault
-    is keeping it down.
+    Retrying gives Redis time to start. `stopped` lists the hosts where a fault is keeping Redis
+    down, so there is no need to wait for those servers.
     """
     end = time.monotonic() + PROOF_SECONDS
     while True:

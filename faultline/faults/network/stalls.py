@@ -18,10 +18,10 @@ NOTE = "These hosts have no firewall, so only faultline's own Redis clients are 
 
 
 def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: bool = False) -> str:
-    """Return an error message if the partition needs a firewall and there is none, or "".
+    """Return an error message if the partition requires a firewall that is unavailable.
 
-    Set `packet_options` if it uses --loss, --rate, --delay or --port, and `only_links` if it
-    uses --links.
+    Otherwise, return "". Set `packet_options` if the command uses --loss, --rate, --delay or
+    --port. Set `only_links` if it uses --links.
     """
     if capabilities(inventory).has_firewall:
         return ""

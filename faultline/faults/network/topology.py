@@ -44,11 +44,14 @@ def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
 
 
 def ring(hosts: Sequence[str]) -> Cuts:
-    """Build Jepsen's majorities ring, in which every host sees a different majority.
+    """Build Jepsen's "majorities ring", in which every host sees a different majority.
 
-    Each host stays connected to its nearest neighbors in the ring, plus the opposite host if it
-    needs one more (a Harary graph). All links are bidirectional, as TCP requires. At least three
-    hosts are needed. With exactly three, the second host is a bridge.
+    Each host stays connected to its nearest neighbors in the ring. If that leaves it one short of a
+    majority, it also stays connected to the opposite host (a Harary graph). All links are
+    bidirectional, as TCP requires.
+
+    At least three hosts are needed. With exactly three, the second host is a bridge between the
+    other two.
     """
     count, half = len(hosts), len(hosts) // 2
     kept = [(index, index + step) for index in range(count) for step in range(1, half // 2 + 1)]
@@ -57,25 +60,31 @@ def ring(hosts: Sequence[str]) -> Cuts:
 
 
 def at_random(hosts: Sequence[str], seed: int) -> Cuts:
-    """Return a random non-empty set of cuts, chosen uniformly. The same seed gives the same set."""
+    """Choose a non-empty set of (sender, receiver) pairs to block, uniformly at random.
+
+    The same seed always gives the same set.
+    """
     possible = pairs(hosts)
     mask = Random(seed).randrange(1, 1 << len(possible))  # noqa: S311 - must be reproducible
     return frozenset(cut for bit, cut in enumerate(possible) if mask >> bit & 1)
 
 
 def every_set(possible: Sequence[Cut]) -> Iterator[Cuts]:
-    """Yield all non-empty subsets of the given cuts or links, smallest first."""
+    """Yield all non-empty subsets of the host pairs in `possible`, smallest first."""
     for size in range(1, len(possible) + 1):
         yield from map(frozenset, combinations(possible, size))
 
 
 def classes(possible: Sequence[Cut], hosts: Sequence[str]) -> list[Cuts]:
-    """Return the non-empty subsets of `possible`, skipping any that differ only in host names."""
+    """Return the non-empty subsets of `possible`, without symmetric duplicates.
+
+    Two subsets are duplicates if renaming the hosts turns one into the other.
+    """
     return [cuts for cuts in every_set(possible) if cuts == representative(cuts, hosts)]
 
 
 def representative(cuts: Cuts, hosts: Sequence[str]) -> Cuts:
-    """Return a canonical form of `cuts` that is the same however the hosts are permuted."""
+    """Return a canonical form of `cuts`, shared by all sets that differ only in host names."""
     renamings = (dict(zip(hosts, names, strict=True)) for names in permutations(hosts))
     renamed = (sorted((name[a], name[b]) for a, b in cuts) for name in renamings)
     return frozenset(min(renamed))

@@ -31,9 +31,10 @@ def grade_all(
     show: Callable[[str], None],
     each: Callable[[GradedRun, GradeRecord], None],
 ) -> None:
-    """Execute and store all outstanding runs, calling ``each`` after every one.
+    """Perform all remaining grading runs and store their results.
 
-    Any exception, including KeyboardInterrupt, kills the runs in progress. Raises CommandError.
+    The ``each`` callback is called after every run. Any exception, including KeyboardInterrupt,
+    kills the runs in progress. Raises CommandError.
     """
     series = [
         (submission, record, fault)

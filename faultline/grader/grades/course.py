@@ -30,8 +30,8 @@ def grade_folder(
 ) -> Result[Grades]:
     """Grade the submissions in a directory or archive and return the results.
 
-    Stored runs are reused. However, if there is nothing left to run or write, the user is
-    deliberately repeating the command, so everything is regraded. Raises CommandError.
+    Stored runs are normally reused. However, if all runs are complete and grades.csv is up to date,
+    we assume that the user wants to regrade everything from scratch. Raises CommandError.
     """
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:

@@ -41,7 +41,7 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
 
 
 def earned(points: Mapping[str, float], results: Mapping[str, str]) -> dict[str, float | str]:
-    """Return the points earned for each test, or "?" if it has no definite result."""
+    """Return the points earned for each test, using "?" for tests with no definite result."""
     return {
         fault: {"correct": value, "wrong": 0}.get(results[fault], UNKNOWN)
         for fault, value in points.items()

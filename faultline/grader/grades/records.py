@@ -41,7 +41,10 @@ class GradeRecord:
         return [run for run in self.runs if run.fault == fault]
 
     def missing(self, fault: str) -> Sequence[int]:
-        """Return the outstanding run numbers. A failure cancels them unless --all-runs is set."""
+        """Return the run numbers that still have to be graded for a fault.
+
+        Once a run has failed, the remaining runs are skipped unless --all-runs is set.
+        """
         runs, settings = self.under(fault), self.settings
         failed = not all(run.verdict.correct for run in runs)
         if self.reason or (failed and not settings.all_runs):
@@ -66,7 +69,10 @@ class GradeRecord:
 
     @property
     def unexplained_words(self) -> RunVerdict | None:
-        """The verdict for a failed "words" test, unless a run already reports the same cause."""
+        """The verdict for the "words" test, if it failed for a reason not already reported.
+
+        This is None if the test passed, or if one of the runs failed for the same reason.
+        """
         causes = ["", *(run.verdict.cause for run in self.runs)]
         return self.words if self.words and self.words.cause not in causes else None
 
@@ -96,7 +102,10 @@ class GradeRecord:
 
 
 class Store:
-    """The grading records in an output directory that match one set of settings."""
+    """Stores grading records in an output directory.
+
+    Only records that were made with the current settings are used.
+    """
 
     def __init__(self, folder: Path, settings: Settings) -> None:
         """Lock the output directory and load its records.
@@ -145,10 +154,11 @@ class Store:
         self._apply(stored, self._settings)
 
     def record(self, submission: Submission) -> GradeRecord:
-        """Return a submission's record, or a new one if its files or environment have changed.
+        """Return a submission's stored record.
 
-        Inconclusive runs are dropped so that they will be repeated, as are runs that a changed
-        timeout could affect.
+        A new record is started if the submission's files or environment have changed. Inconclusive
+        runs are dropped so that they will be repeated. If the timeout has changed, any runs that it
+        could affect are dropped too.
         """
         history = self._histories.get(submission.name)
         same = (submission.digest, submission.reason, self._settings)

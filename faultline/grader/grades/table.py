@@ -26,7 +26,7 @@ MAX_NAME_LENGTH = 50
 
 
 def rows(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[dict[str, Any]]:
-    """Yield a row for each record."""
+    """Yield one row of grades.csv for each submission's record."""
     names = _file_names([record.submission for record in records])
     for record, name in zip(records, names, strict=True):
         results = record.results
@@ -72,7 +72,7 @@ def write(folder: Path, records: Sequence[GradeRecord], points: Mapping[str, flo
 
 
 def _file_names(submissions: Sequence[str]) -> Iterator[str]:
-    """Yield a file name for each submission that is unique even if case is ignored."""
+    """Yield a file name for each submission. The names are unique even if case is ignored."""
     used = set()
     for submission in submissions:
         base = UNSAFE.sub("_", submission)[:MAX_NAME_LENGTH].strip(" .") or "_"

@@ -58,7 +58,10 @@ def unpack(archive: Path, folder: Path, limit: int) -> int:
 
 
 def _members(archive: Path) -> Iterator[Member]:
-    """Yield an archive's regular files. Links are skipped because they could point outside it."""
+    """Yield the regular files in an archive.
+
+    Links are skipped because they could point outside the archive.
+    """
     if archive.name.lower().endswith(TARS):
         with tarfile.open(archive) as tar:
             for member in tar:

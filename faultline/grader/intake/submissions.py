@@ -166,7 +166,8 @@ def digest(folder: Path, output: Path) -> str:
 def _with_course_names(folder: Path, scratch: Path) -> Path:
     """Fix the case of standard file names, so that `Worker.py` can be imported as `worker`.
 
-    Return a copy of the directory with lowercase symlinks, or the original if none are needed.
+    Return a copy of the directory with lowercase symlinks added. If all names are already correct,
+    return the original directory.
     """
     course = {path.name for path in (DATA / "labs/reference").iterdir()}
     present = {path.name for path in folder.iterdir()}

@@ -142,7 +142,7 @@ class Sandbox:
         return f"client.py exited with code {client.returncode}." if client.returncode else ""
 
     def _inject_faults(self, client: int, activity: Activity) -> None:
-        """Inject faults until the run is over. This has its own thread in case Redis hangs."""
+        """Inject faults until the run is over. Runs in its own thread, because Redis may hang."""
         redis, task = self._redis, self._task
         ends_workers = submission.is_older() and not task.keep_client and task.fault != "stream"
         # Poll faster until the first fault, because the job finishes quickly on many cores.
@@ -159,7 +159,10 @@ class Sandbox:
                         worker.kill()
 
     def _found(self) -> dict[str, Any]:
-        """Read the final state from Redis as `Outcome` fields, with any error in "ended"."""
+        """Read the final state from Redis, and return it as a dict of `Outcome` fields.
+
+        If reading fails, the error message is stored under the key "ended".
+        """
         self._redis.start()
         if reason := self._redis.wait_for_response():
             return {"ended": reason}

@@ -47,7 +47,7 @@ def memory(of: list[psutil.Process]) -> int:
 
 
 def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
-    """Return the worker processes, filtering out the client and the stand-in programs."""
+    """Return the worker processes, excluding the client and stand-ins such as `docker`."""
     found = []
     for process in of:
         with suppress(psutil.Error):
@@ -125,7 +125,7 @@ class Activity:
 
     @property
     def idle_seconds(self) -> float:
-        """How long the workers have been inactive with no entries left to process."""
+        """How long the workers have been idle, or 0 if there is still work in the stream."""
         if self._entries.left or not self._entries.group:
             return 0.0
         return time.monotonic() - max(self._progress, self._moved)

@@ -16,10 +16,13 @@ class TooLarge(Exception):
 
 
 def read_counts(redis: Any, name: str, most: int) -> tuple[dict[str, int], str]:
-    """Read the counts from the sorted set ``name``, or from the only sorted set in Redis.
+    """Read a submission's word counts from Redis, and return (counts, error message).
 
-    Return the counts ({} if none were found) and an error message that is empty unless a count is
-    not an integer. Raises RedisError, or TooLarge if the set uses more than ``most`` bytes.
+    The counts come from the sorted set ``name``. If it does not exist and Redis has exactly one
+    sorted set, that set is used instead. If neither is found, the counts are {}.
+
+    The message reports a count that is not an integer, and is otherwise empty. Raises RedisError,
+    or TooLarge if the set uses more than ``most`` bytes.
     """
     key = name.encode(errors="surrogateescape")
     if redis.type(key) != b"zset":

@@ -21,7 +21,7 @@ def load(redis: Any, folder: Path) -> str:
     """Load mylib.lua (or the only Lua file) into Redis. Return the error, or "" on success.
 
     The file is first sent unchanged, as with the course's `redis-cli -x FUNCTION LOAD`. If Redis
-    rejects it and it is not plain UTF-8, it is converted in place and sent again.
+    rejects a file that is not plain UTF-8, the file is converted in place and sent again.
     """
     files = list(folder.glob("*.lua"))
     path = folder / NAME

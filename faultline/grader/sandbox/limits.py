@@ -17,7 +17,10 @@ FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside 
 
 
 class Limits:
-    """Tracks resource usage. ``memory`` is the peak for the submission plus Redis, in bytes."""
+    """Tracks a submission's resource usage.
+
+    ``memory`` is the peak combined memory use of the submission and Redis, in bytes.
+    """
 
     def __init__(self, task: Task) -> None:
         self._task = task
@@ -47,8 +50,8 @@ class Limits:
     def refused(self, *, could_not_fork: bool) -> list[str]:
         """List the actions that the sandbox blocked.
 
-        Polling can miss a brief spike in processes, so the caller also reports failed forks with
-        ``could_not_fork``.
+        Set ``could_not_fork`` if the submission failed to start a process or thread. Polling alone
+        can miss a brief spike in the number of processes.
         """
         refused = self._reached | _escape_attempts()
         if could_not_fork:

@@ -93,7 +93,10 @@ class Nemesis:
             self._parts.pop(0)
 
     def _is_due(self, unread: float) -> bool:
-        """Return whether the backlog is down to ``unread`` files. Wait briefly if it almost is."""
+        """Return whether the next fault is due, because at most ``unread`` files remain unread.
+
+        If the job has nearly reached that point, wait briefly for it to get there.
+        """
         until = time.monotonic() + HOLD_SECONDS
         while time.monotonic() < until:
             entries = self._redis.entries()
@@ -105,7 +108,11 @@ class Nemesis:
         return False
 
     def _is_under_way(self, entries: Entries) -> bool:
-        """Return whether the job is in progress, even if NOACK keeps entries from being pending."""
+        """Return whether the job is in progress.
+
+        Entries read with NOACK never become pending, so a partly read stream also counts as a job
+        in progress.
+        """
         return bool(entries.pending) or 0 < entries.unread < self._files
 
     def _note(self, text: str) -> None:
@@ -120,8 +127,8 @@ class Nemesis:
     def _kill_redis(self, client: int) -> bool:
         """Kill Redis in the middle of a worker's commit.
 
-        A submission's checkpoints can happen at any time, so if it saves any, Redis is restored
-        from a checkpoint taken mid-commit.
+        If the submission saves checkpoints, Redis restarts from a checkpoint taken during that
+        commit. This is a fair test, because the submission could have saved one at the same moment.
         """
         with self._redis.lock:  # the client restarts Redis, too
             self._await_checkpoint()
@@ -142,7 +149,10 @@ class Nemesis:
         self._has_saved |= saves > self._saves.setdefault(start, 0 if self._saves else saves)
 
     def _await_checkpoint(self) -> None:
-        """Pause the job until the submission saves a checkpoint, or it might finish without one."""
+        """Pause the job while waiting for the submission to save a checkpoint.
+
+        Otherwise, the job could finish before its first checkpoint.
+        """
         with self._writes.hold():
             while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
                 began = time.monotonic()
@@ -151,10 +161,11 @@ class Nemesis:
                 self._waited += time.monotonic() - began
 
     def _lose_work(self, stopped: Stopped) -> None:
-        """Save a checkpoint, then wait briefly for another file to finish so that work is lost.
+        """Make sure that some work will be lost when Redis is killed.
 
-        The paused worker also sends its next write now. If it did so after the restart, that write
-        would complete its commit.
+        This saves a checkpoint, then waits briefly for another file to be counted. It also lets the
+        paused worker send its next write, so that the write is lost too. If that write arrived
+        after the restart, it would complete the interrupted commit.
         """
         saved, left = -1.0, 0
         until = time.monotonic() + 2 * HOLD_SECONDS
@@ -190,7 +201,10 @@ class Nemesis:
         return False
 
     def _follow_straggler(self, straggler: psutil.Process, client: int, entries: Entries) -> None:
-        """Resume the straggler once the other workers have taken over its file or failed to."""
+        """Resume the paused worker once the other workers have had a chance to take over.
+
+        If none of them took over its file, record this as an unmet requirement.
+        """
         now = time.monotonic()
         if entries.unread:
             self._unread_at = now

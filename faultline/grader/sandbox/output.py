@@ -24,7 +24,7 @@ _CHAINED = ("During handling of the above", "The above exception was")
 
 
 class Output:
-    """Reads a process's output in the background, so that it never blocks on a full pipe."""
+    """Reads output in the background, so that a process never blocks on a full pipe."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._pipe = cast("BufferedReader", process.stdout)
@@ -113,7 +113,10 @@ def explain_missing(traceback: str) -> str:
 
 
 def read_as(user: int, path: str, seconds: float) -> Output:
-    """Read a file as ``user`` and with a timeout, because it could be a symlink to anything."""
+    """Read an untrusted file with the permissions of ``user``, giving up after ``seconds``.
+
+    Both precautions are needed because the file could be a symlink to anything.
+    """
     with subprocess.Popen(
         ["timeout", str(seconds), "cat", path],
         user=user,

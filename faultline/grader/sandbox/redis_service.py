@@ -62,8 +62,8 @@ class Entries:
 class RedisService:
     """Runs the Redis executable ``server`` as ``user``. Redis saves its data on SIGTERM.
 
-    ``errors`` maps commands in NEEDED to their number of failed calls. Restarts reset these
-    counters, so the highest value seen is kept.
+    ``errors`` counts the failed calls to each command listed in `NEEDED`. Redis resets its counters
+    when it restarts, so we keep the highest value seen.
     """
 
     def __init__(self, server: str, user: int) -> None:
@@ -167,7 +167,7 @@ class RedisService:
         return Entries(groups[0]["pending"], unread, True, claims)
 
     def pending(self) -> list[dict[str, Any]]:
-        """Return the first group's pending entries, as XPENDING does. Raises RedisError."""
+        """Return the first consumer group's pending entries (see XPENDING). Raises RedisError."""
         with suppress(ResponseError, IndexError):
             group = self.client.xinfo_groups(STREAM)[0]["name"]
             return list(self.client.xpending_range(STREAM, group, "-", "+", MAX_PENDING))

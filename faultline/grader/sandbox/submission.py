@@ -32,7 +32,7 @@ class CannotInstall(Exception):
 
 
 def settings(task: Task) -> dict[str, Any]:
-    """Return the settings for a run, using the names from both course layouts."""
+    """Return a run's settings, under the names used by both versions of the course."""
     normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
     data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
     return {
@@ -52,7 +52,10 @@ def settings(task: Task) -> dict[str, Any]:
 
 
 def client(task: Task) -> list[str]:
-    """Return the interpreter arguments for running either our client or the submission's."""
+    """Return the Python arguments that start the client.
+
+    The grader's client is used unless the task asks for the submission's own client.py.
+    """
     if task.keep_client:
         return ["client.py"]
     own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM, "REPORT": REPORT}
@@ -64,7 +67,11 @@ def _files(task: Task) -> list[Path]:
 
 
 def _link(files: list[Path], folder: Path) -> None:
-    """Create symlinks to the files, rotating the names among files with the same extension."""
+    """Fill ``folder`` with symlinks to the files, each named after a different file.
+
+    Each link takes the name of the previous file with the same extension, wrapping around at the
+    start.
+    """
     for suffix in {path.suffix for path in files}:
         same = [path for path in files if path.suffix == suffix]
         for name, target in zip(same, same[1:] + same[:1], strict=True):
@@ -74,9 +81,9 @@ def _link(files: list[Path], folder: Path) -> None:
 
 
 def install(task: Task) -> str:
-    """Install the submission in the student's home directory, and return its Redis key for counts.
+    """Install the submission in the student's home directory.
 
-    Raises CannotInstall.
+    Return the Redis key under which the submission stores its counts. Raises CannotInstall.
     """
     _copy()
     values = settings(task)

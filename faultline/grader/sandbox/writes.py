@@ -38,7 +38,10 @@ class Stopped:
 
 
 class Writes:
-    """Steps workers through their Redis writes. See `Outcome` for ``single_write``."""
+    """Lets workers send their Redis writes one at a time.
+
+    See `Outcome` for the meaning of ``single_write``.
+    """
 
     def __init__(self, redis: RedisService) -> None:
         self._redis = redis
@@ -46,7 +49,11 @@ class Writes:
 
     @contextmanager
     def hold(self) -> Iterator[dict[str, str]]:
-        """Pause all writes, and yield each unblocked connection's last command, keyed by port."""
+        """Pause all writes in Redis for the duration of a `with` block.
+
+        Yield a dict that maps each client's port to the last command it sent. Clients that are
+        already blocked are left out.
+        """
         steps = self._redis.client.pipeline(transaction=False)
         steps.client_pause(MAX_PAUSE_MS, all=False)
         steps.client_list()
@@ -62,10 +69,11 @@ class Writes:
         return {_port(row): row["cmd"] for row in rows if "b" in row["flags"]}
 
     def stop_in_commit(self, client: int, *, later: bool) -> Stopped | None:
-        """Suspend a worker after the first command of a commit. Return None if none is committing.
+        """Suspend a worker just after it sends the first Redis command of a commit.
 
-        If ``later`` is true, let the worker send one more command. After an atomic commit, that
-        command fetches the next entry.
+        Return None if no worker is committing. If ``later`` is true, the worker is allowed to send
+        one more command. If its commit is atomic, that extra command simply fetches the next stream
+        entry.
         """
         writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
         for tries_left in reversed(range(TRIES)):

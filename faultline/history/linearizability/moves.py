@@ -1,8 +1,8 @@
 """The states and transitions of the linearizability search.
 
-Each step is linearized as late as possible, when it ends. This is just-in-time linearization (Lowe,
-Testing for Linearizability, 2017). A move is pruned if another move leaves at least the same
-options open.
+The search delays linearizing each step (a read, write or swap) for as long as possible, until the
+step ends. This is just-in-time linearization (Lowe, Testing for Linearizability, 2017). A
+transition, or move, is pruned if another move allows all the same continuations.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ Move = tuple[State, bool, float | None]
 
 
 class Moves:
-    """Generates the legal moves for linearizing a set of steps.
+    """Generates the legal moves in the search for a linearization.
 
-    A linearization starts from one of ``values``. It must include every ``certain`` step and may
-    include any ``optional`` step.
+    The register initially holds one of ``values``. The linearization must include every step in
+    ``certain``, and may include any step in ``optional``.
     """
 
     def __init__(
@@ -56,14 +56,17 @@ class Moves:
         self._starts = sorted(self._seen_until.keys() & values) or [""]
 
     def starts(self) -> Iterator[Move]:
-        """Yield the initial states, flagging any that would leave a required value unavailable."""
+        """Yield a starting move for each possible initial value of the register.
+
+        If an initial value makes some step impossible, the move includes that step's end time.
+        """
         ends = {value: self._missed(value, ("", 0, 0), -math.inf) for value in self._starts}
         needs = sorted((end, value) for value, end in ends.items() if end is not None)[:2]
         for start in self._starts:
             yield (start, 0, 0), False, next((end for end, value in needs if value != start), None)
 
     def advance(self, place: int, state: State) -> tuple[int, State]:
-        """Skip ahead to the next end event that requires a decision."""
+        """Skip ahead to the next event at which a step ends and the search must pick a move."""
         value, must, can = state
         events = self.running.events
         while place < len(events):
@@ -81,9 +84,9 @@ class Moves:
         return place, (value, must, can)
 
     def at(self, place: int, state: State, *, repeats: bool) -> Iterator[Move]:
-        """Yield the possible moves at an end event, most promising first.
+        """Yield the moves that are possible when a step ends, most promising first.
 
-        If ``repeats`` is true, an unanswered step may take effect more than once.
+        If ``repeats`` is true, a step that received no response may take effect more than once.
         """
         value, must, can = state
         running, event = self.running, self.running.events[place]
@@ -118,10 +121,11 @@ class Moves:
                     yield Event(ended, True, step, False)
 
     def _changes(self, state: State, event: Event) -> list[tuple[float, int, Step]]:
-        """Return the updates worth trying: the one ending now, and any that a running step needs.
+        """Return the writes and swaps that are worth linearizing at this event.
 
-        Among updates with the same effect, choose the one that ends first, because the rest can
-        wait.
+        An update is worth trying if it ends now, or if a running step expects the value that it
+        writes. If several updates have the same effect, the first to end is chosen, because the
+        others can still be linearized later.
         """
         value, must, can = state
         running, ending = self.running, 1 << event.slot
@@ -142,8 +146,8 @@ class Moves:
     def _hidden(self, can: int, now: float) -> int:
         """Return the steps that can be linearized just before a write at time ``now``.
 
-        The write hides their effects. This applies to all running writes, and to reads of their
-        values as long as no later step expects the same value.
+        All running writes qualify, because their values are overwritten immediately. A read of one
+        of those values also qualifies, unless a later step expects the same value.
         """
         running = self.running
         hidden = running.expecting.get("", 0)
@@ -154,7 +158,10 @@ class Moves:
         return hidden
 
     def _missed(self, value: str, state: State, now: float) -> float | None:
-        """Return the end time of a step that needs ``value`` but can no longer get it, if any."""
+        """Check whether it is too late to write ``value`` for a step that expects it.
+
+        Return the end time of that step, or None if there is no such step.
+        """
         running = self.running
         if not value or value == state[0] or running.making.get(value, 0) & state[2]:
             return None

@@ -35,11 +35,11 @@ FEW = 20
 
 
 def check_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
-    """Check a register. Return None if it is linearizable, or a verdict otherwise.
+    """Return None if a register's operations are linearizable, or a verdict otherwise.
 
     Failed operations are only used to explain violations. ``deadline`` is a `time.monotonic`
-    timestamp. A violation found before the deadline is always reported, although its witness may
-    not be minimal.
+    timestamp. A violation found before the deadline is always reported, even if there is no time
+    left to shrink it to a minimal example.
     """
     remedy = "increase the time limit"
     try:
@@ -88,10 +88,10 @@ def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
 
 
 def _with_writes(part: Sequence[Step], steps: Sequence[Step]) -> list[Step]:
-    """Add the write that produced each value observed in ``part``.
+    """Return the steps in ``part``, plus the writes whose values they observed.
 
-    This is the last matching write to start before the observing step ended or, failing that, the
-    first matching write.
+    If a value was written several times, choose the last write that started before the observing
+    step ended. If none had started by then, choose the first write.
     """
     makers: dict[str, list[Step]] = {step.expects: [] for step in part if step.expects}
     for maker in sorted([step for step in steps if step.makes in makers], key=by_begin):
@@ -127,7 +127,11 @@ def _invalid(
 def _cause(
     step: Step, steps: Sequence[Step], operations: Sequence[Operation]
 ) -> tuple[str, Operation | None]:
-    """Explain why a step observed an unwritten value, and return the suspected write, if any."""
+    """Explain how a step could have observed a value that had not been written.
+
+    Return the explanation and the write that is the likely cause. The write is None if there is no
+    likely cause.
+    """
     for one in operations:
         if one.result == FAIL and one.began <= step.ended and effect(one)[1] == step.expects:
             return f"was only written by a failed {one.kind}", one

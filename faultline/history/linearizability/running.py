@@ -13,7 +13,10 @@ from faultline.history.linearizability.steps import Step, timed
 
 
 class Event(msgspec.Struct, gc=False):
-    """The start or end of a step. ``slot`` is the step's position in bitsets while it runs."""
+    """The start or end of a step.
+
+    ``slot`` is the index of the bit that represents this step in bitsets of running steps.
+    """
 
     time: float
     is_end: bool

@@ -29,11 +29,13 @@ class Search:
         self._deadline, self._most_patience = deadline, math.inf
 
     def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
-        """Return a subset of ``part`` that cannot be linearized regardless of other steps, or [].
+        """Return a non-linearizable subset of the steps in ``part``, or [] if none is found.
 
-        Once a conflict has been found, later calls are assumed to be shrinking it. They give up and
-        return [] if they are stuck for longer than that call was. TimeoutError and MemoryError
-        propagate from `Walk.run`.
+        The subset is a violation no matter how the history's other steps are ordered.
+
+        After one call finds a conflict, later calls are assumed to be attempts to shrink it. A
+        later call gives up and returns [] if its search stalls for longer than the successful
+        search did. TimeoutError and MemoryError propagate from `Walk.run`.
         """
         if not part:
             return []
@@ -55,7 +57,10 @@ class Search:
         return []
 
     def _refuted_end(self, part: Sequence[Step], patience: int) -> Sequence[Step]:
-        """Return a suffix of ``part`` that can quickly be proved non-linearizable, or []."""
+        """Try to prove quickly that the last few steps in ``part`` are not linearizable.
+
+        Return those steps, or [] if no proof is found.
+        """
         size = 8
         while size <= min(patience // 4, 4 * len(part)):
             if Walk(self._moves(part[-size:]), None, self._deadline).run(patience) is False:
@@ -64,7 +69,11 @@ class Search:
         return []
 
     def _moves(self, part: Sequence[Step]) -> Moves:
-        """Build the moves for the period that ``part`` covers, starting from any earlier value."""
+        """Build a move generator for checking only the steps in ``part``.
+
+        The register may start out empty, or with any value that was written before these steps
+        began.
+        """
         began = min(step.began for step in timed(part, self._deadline))
         certain = {step.operation for step in timed(part, self._deadline)}
         values, optional = set(EMPTY), []

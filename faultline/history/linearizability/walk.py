@@ -22,11 +22,13 @@ COMPARED = 100
 class Walk:
     """A resumable search for a linearization.
 
-    An unanswered step can take effect at any later time, but only once. Before consuming such a
-    step, the walk backtracks up to ``detour`` events to look for an order that does not need it.
+    A step that received no response can take effect at any time after it starts, but only once.
+    Before using up such a step, the search backtracks by up to ``detour`` events to look for an
+    order that works without the step.
 
-    If ``detour`` is None, unanswered steps can be reused. This greatly reduces the number of
-    states, but the result is then only conclusive if no order is found.
+    If ``detour`` is None, these steps may take effect repeatedly, which greatly reduces the number
+    of states. In that mode, finding no order still proves a violation, but finding an order proves
+    nothing.
     """
 
     def __init__(self, moves: Moves, detour: int | None, deadline: float) -> None:
@@ -41,10 +43,11 @@ class Walk:
             self._add(0, 0, state)
 
     def run(self, patience: int) -> bool | None:
-        """Return whether a valid order exists, or None after ``patience`` states without progress.
+        """Search for a valid order of the steps, and return whether one exists.
 
-        Call this again to resume the search. Raises TimeoutError at the deadline, or MemoryError if
-        no order was found but some states had to be discarded.
+        Return None if the search visits ``patience`` states without making progress. Call this
+        method again to resume. Raises TimeoutError at the deadline. Raises MemoryError if the
+        search found no order but had to discard some states unexplored.
         """
         events, left = self._moves.running.events, patience
         while self._furthest < len(events):

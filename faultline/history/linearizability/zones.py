@@ -1,10 +1,12 @@
 """Check linearizability in O(n log n) for registers where no value is written twice.
 
-With unique values, each read identifies the write that it observed. A write, the swaps that follow
-from its value, and the reads of all these values form a chain that no other step can interrupt. The
-chain's zone is the interval between its earliest end and its latest start. A valid order exists
-unless a chain is internally inconsistent, or two chains each contain a step that precedes a step in
-the other.
+With unique values, each read identifies the write that it observed, so the steps can be grouped
+into chains. A chain consists of a write, the series of swaps that starts from the written value,
+and the reads of all these values. No other step can take effect in the middle of a chain. A chain's
+zone is the interval between the earliest end time and the latest start time of its steps.
+
+A valid order exists unless a chain is internally inconsistent or two chains conflict. Chains A and
+B conflict if a step in A precedes a step in B, and a step in B also precedes a step in A.
 
 The algorithm is from Gibbons and Korach, Testing Shared Memories, 1997. The term "zone" is from
 Golab, Li and Shah, Analyzing Consistency Properties for Fun and Profit, 2011.
@@ -23,7 +25,7 @@ from faultline.history.linearizability.steps import EMPTY, Step, by_begin, by_en
 
 
 class _Zone(msgspec.Struct, gc=False):
-    """The first step to end and the last step to start in a chain."""
+    """The time bounds of a chain of steps: the first step to end and the last to start."""
 
     first: Step
     last: Step
@@ -37,9 +39,10 @@ class _Conflict(Exception):
 
 
 class Zones:
-    """A fast checker for values that are written only once.
+    """A fast linearizability checker for registers where each value is written only once.
 
-    If any values are ``repeated``, it may miss a violation, but it never reports a false positive.
+    Values that are written more than once are collected in ``repeated``. If there are any, the
+    checker may miss a violation, but it never reports a false positive.
     """
 
     def __init__(self, steps: Sequence[Step], deadline: float) -> None:
@@ -55,12 +58,19 @@ class Zones:
             self._openers = [s for s in self._openers if s.ended < math.inf or s.makes in seen]
 
     def conflict(self, part: Sequence[Step]) -> Sequence[Step]:
-        """Return a few steps in ``part`` that conflict regardless of any other steps, or []."""
+        """Return a few steps from ``part`` that prove a violation, or [] if none is found.
+
+        The steps conflict no matter how the history's other steps are ordered.
+        """
         found = {step.operation for step in self._conflict(self._mask_repeated(part))}
         return [step for step in part if step.operation in found] if found else []
 
     def _mask_repeated(self, steps: Sequence[Step]) -> Sequence[Step]:
-        """Mask repeated values, so that steps no longer expect them and write a dummy instead."""
+        """Return the steps with all repeated values masked out.
+
+        A step that expected a repeated value now accepts any value. A read or write of a repeated
+        value becomes a write of a unique dummy value.
+        """
         if not (repeated := self.repeated):
             return steps
         return [
@@ -95,11 +105,12 @@ class Zones:
     def _starts(
         self, part: Sequence[Step], first: Step, changed: float
     ) -> Iterator[tuple[Iterable[Step], Step | None]]:
-        """Yield each possible start as (remaining steps, swap that replaced the initial value).
+        """Yield a (steps, swap) pair for each way in which the history could have begun.
 
-        Reads of the initial value are linearized first and omitted, unless they started after a
-        different kind of step had ended. This way, a later write of the same value does not count
-        as a duplicate.
+        The swap is the step that replaced the register's initial value, or None. The steps exclude
+        early reads of the initial value, which can simply be linearized first. A read is early if
+        it started before any other kind of step had ended. Without these reads, a later write of
+        the same value does not count as a duplicate.
         """
         early = {s.expects for s in timed(part, self._deadline) if s.began <= first.ended}
         early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
@@ -113,10 +124,10 @@ class Zones:
     def _zones(
         self, part: Iterable[Step], opener: Step | None, proofs: dict[str, Step]
     ) -> Iterator[_Zone]:
-        """Yield the zone of each chain that ``part`` depends on.
+        """Group the steps in ``part`` into chains, and yield each chain's zone (time bounds).
 
-        Fills ``proofs`` with a step from ``part`` for each value that the register must have held.
-        Raises _Conflict if a chain is inconsistent.
+        Each value that the register must have held is added to ``proofs``, mapped to a step in
+        ``part`` that proves it. Raises _Conflict if a chain is inconsistent.
         """
         reads: dict[str, list[Step]] = defaultdict(list)
         for step in timed(part, self._deadline):
@@ -145,9 +156,10 @@ class Zones:
     def _changes(
         self, proofs: dict[str, Step], opener: Step | None
     ) -> tuple[list[Step], dict[str, Step]]:
-        """Return the writes that took effect, and the swaps indexed by their expected value.
+        """Return the writes and swaps that must have produced the values in ``proofs``.
 
-        Any intermediate values found along the way are added to ``proofs``.
+        The swaps are keyed by the value that they expect. The register must have held those values
+        too, so they are added to ``proofs``.
         """
         writes: list[Step] = []
         swaps: dict[str, Step] = {}
@@ -171,9 +183,10 @@ class Zones:
     def _chain(
         self, write: Step, swaps: dict[str, Step], reads: dict[str, list[Step]]
     ) -> Iterator[list[Step]]:
-        """Follow a chain, yielding each value's reads and then the swap that replaced the value.
+        """Yield the groups of steps that follow from ``write``, in order.
 
-        The yielded steps are removed from ``reads`` and ``swaps``.
+        The reads of the written value come first, then the swap that replaced it, then the reads of
+        the new value, and so on. The yielded steps are removed from ``reads`` and ``swaps``.
         """
         value = write.makes
         while True:
@@ -189,10 +202,11 @@ class Zones:
 
 
 def _compare(zones: Iterable[_Zone], deadline: float) -> None:
-    """Raise _Conflict if two zones each precede the other.
+    """Raise _Conflict if two chains of steps would each have to come before the other.
 
-    If one step in a chain ends before another starts, the chain occupies the register for its whole
-    zone. Otherwise, the entire chain can take effect at a single instant within the zone.
+    Chains are compared by their zones (time bounds). If one of a chain's steps ends before another
+    starts, the chain occupies the register throughout its zone. Otherwise, the entire chain can
+    take effect at a single instant within the zone.
     """
     holder = None
     ordered = sorted(zones, key=lambda zone: min(zone.first.ended, zone.last.began))

@@ -1,8 +1,8 @@
 """Deliver a map-reduce job's output when the hosts run on this machine.
 
-The part files are in a directory owned by the worker user, while the output belongs to the owner of
-its parent directory. Each file is opened with its owner's permissions, so that root cannot be
-tricked into following a symlink.
+The reducers write their part files to a directory owned by the worker user. This module reads the
+files as that user, and writes the copies as the user who owns the output's parent directory.
+Switching users ensures that root cannot be tricked into following a symlink.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ def require_available(output: Path) -> None:
 
 
 def fetch(folder: Path, output: Path, reduces: int) -> None:
-    """Copy all part files to the output directory, which appears atomically. Raises OSError."""
+    """Create the output directory atomically, with a copy of each reducer's part file.
+
+    Raises OSError on failure.
+    """
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
     with acting_as_owner(output):
         unfinished.mkdir(parents=True)

@@ -1,8 +1,8 @@
 """The commit methods offered by `start-job --commit` (see docs/labs.md).
 
-By default, each split is committed as a delta. The other variants update the sorted set directly,
-as a naive program would. They are meant for comparison, and only work in single mode, where one
-Redis server holds the result.
+By default, each split's counts are stored separately. The other methods add them directly to the
+sorted set of results, as a naive program would. These methods exist for comparison. They only work
+in "single" mode, where one Redis server holds the result.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Balance a job's files across origins by size, and decide when small files share a split."""
+"""Balance a job's files across hosts by size, and decide when files share a split."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def size_of(row: Row) -> int:
 def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
     """Return the maximum number of files that can share a split.
 
-    ``rows`` lists the files being added to one origin. Pass ``tasks`` for a map-reduce job.
+    ``rows`` lists the files being assigned to one host. Pass ``tasks`` for a map-reduce job.
     """
     if tasks is None:
         return FILES_PER_SPLIT if len(rows) >= MANY else 1
@@ -39,10 +39,10 @@ def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
 
 
 def assign_files(files: Sequence[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
-    """Assign each file, largest first, to the origin with the fewest bytes so far.
+    """Assign each file, largest first, to the host with the fewest bytes so far.
 
-    Files keep their order within each origin. The largest share is at most 4/3 of the optimum
-    (Graham, "Bounds on multiprocessing timing anomalies", 1969).
+    Each host's files stay in their original order. The largest share is at most 4/3 of what it
+    would be in an optimal assignment (Graham, "Bounds on multiprocessing timing anomalies", 1969).
     """
     loads = [(0, 0, index) for index in range(len(origins))]  # bytes, files, origin
     sizes = [row[SIZE] for row in files]

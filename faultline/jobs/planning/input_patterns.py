@@ -1,7 +1,8 @@
 """Convert a job's input globs for storage and display.
 
-A job specification stores its globs as one newline-separated string. Older hosts, which only
-support a single glob, then match no files at all instead of silently counting a subset.
+A job specification stores its globs as one newline-separated string. A host running an older
+version treats the whole string as a single glob, which matches no files. That is safer than
+silently counting only some of them.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ def of_folder(folder: str) -> list[str]:
 def is_same(first: str, second: str) -> bool:
     """Return True if two sets of globs are the same apart from escaping.
 
-    A file name is only escaped while the file exists, and older versions never escaped names.
+    The same file name can appear in both forms, because a name is only escaped if the file exists
+    at the time, and because older versions never escaped names.
     """
 
     def names(globs: str) -> list[str]:
@@ -55,7 +57,7 @@ def is_same(first: str, second: str) -> bool:
 
 
 def escape_literals(globs: str, paths: Container[str]) -> str:
-    """Escape globs that are literal file names in ``paths``."""
+    """Escape each glob that is exactly the name of a file in ``paths``."""
     return "\n".join(
         escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
         for line in globs.split("\n")
@@ -63,7 +65,7 @@ def escape_literals(globs: str, paths: Container[str]) -> str:
 
 
 def fits_argument(globs: str) -> bool:
-    """Return True if the globs fit on a command line after being quoted for two shells."""
+    """Return True if the globs still fit on a command line when shell-quoted twice."""
     return len(os.fsencode(quote(quote(globs)))) <= ARGUMENT_BYTES
 
 

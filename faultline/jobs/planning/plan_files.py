@@ -35,11 +35,13 @@ def plan(
     records: int = 0,
     report: Callable[[str], None] = lambda _: None,
 ) -> dict[str, list[Row]]:
-    """Return the matching files for each origin. If files are shared, only one origin is queried.
+    """Return the files that match ``pattern`` on each host.
 
-    Set ``errors`` to "replace" to accept invalid UTF-8. ``records`` is the number of records per
-    row, or 0 for one row per file. ``report`` is called with progress messages if planning is slow.
-    Raises HostError.
+    If the hosts share their files, only one host is queried. Each row of the result describes a
+    batch of ``records`` records, or a whole file if ``records`` is 0.
+
+    Set ``errors`` to "replace" to accept invalid UTF-8. ``report`` is called with progress messages
+    if planning is slow. Raises HostError.
     """
     origins = cluster.inventory.origins
     # Prefer an argument, because older hosts do not read stdin. Secrets must use stdin, because

@@ -1,9 +1,11 @@
 """Revise a job by retracting files or recounting changed files.
 
-Every origin receives a new revision of its manifest. As when starting a job, the revision is first
-prepared on all origins and then activated. A changed file keeps its origin, so the same manifest
-retracts the old splits and adds the new ones. If a revision is interrupted, each file's counts are
-therefore either entirely old or entirely new, and rerunning the command completes the revision.
+Each host receives a new revision of its manifest, the list of files that it counts. Like a new job,
+the revision is first prepared on all hosts and then activated.
+
+A changed file stays on the same host, so a single manifest both retracts its old splits and adds
+its new ones. Even after an interruption, each file's counts are therefore entirely old or entirely
+new. Rerunning the command completes the revision.
 """
 
 from __future__ import annotations
@@ -35,8 +37,9 @@ VERSION = 4
 class Revision:
     """The numbers of files and splits affected by a revision.
 
-    ``counted`` and ``retracted_splits`` count splits, and the other fields count files.
-    ``maybe_changed`` counts files whose inode changed while their size and mtime stayed the same.
+    ``counted`` and ``retracted_splits`` are numbers of splits. The other fields are numbers of
+    files. A file is included in ``maybe_changed`` if it has a new inode but the same size and
+    mtime.
     """
 
     new: int = 0
@@ -92,9 +95,9 @@ def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
 
 
 def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
-    """List counted files that may have changed despite having the same size and mtime.
+    """List the job's files that may have changed despite having the same size and mtime.
 
-    Raises HostError if an origin cannot be queried.
+    Raises HostError if a host cannot be queried.
     """
     answers = _files(cluster, spec).values()
     return sorted({path for answer in answers for path in answer.get("replaced", ())})
@@ -193,7 +196,10 @@ def _revisions(counted: dict[str, Answer]) -> set[int]:
 
 
 def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
-    """Return each origin's counted files, optionally filtered by globs. Raises HostError."""
+    """Return the files that the job counted on each host, optionally filtered by globs.
+
+    Raises HostError.
+    """
     globs = without_secrets(globs)
     stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)
     # Older hosts reject --stdin, whereas they would mistake `--input -` for a glob.
@@ -253,7 +259,7 @@ def _revise(
 
 
 def _require_deltas(spec: JobSpec, files: int) -> None:
-    """Raise JobError on an attempt to retract files from a job that stores no deltas."""
+    """Raise JobError if there are files to retract but the job keeps no per-split counts."""
     if files and not spec.has_deltas:
         raise JobError(
             f"Cannot retract {plural(files, 'file')} from job {spec.name}, because "
@@ -263,9 +269,10 @@ def _require_deltas(spec: JobSpec, files: int) -> None:
 
 
 def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[int]]) -> None:
-    """Raise JobError if no host still has the counts of a compacted split being retracted.
+    """Raise JobError if a split cannot be retracted because its counts have been lost.
 
-    Retraction needs these counts in order to subtract them from the compacted total.
+    Compaction merges the counts of many splits into one total. A split can only be subtracted from
+    that total if some host still stores the split's individual counts.
     """
     if not _sum(retracts):
         return

@@ -123,7 +123,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
 
 
 def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Row]]) -> JobSpec:
-    """Build a job specification from a request and each origin's files."""
+    """Build a job specification from a request and the files assigned to each host."""
     sizes = [size_of(row) for share in shares.values() for row in share]
     total = sum(sizes)
     workers = _workers(inventory, request.workers)
@@ -178,7 +178,10 @@ def _with_start_time(stream: Stream, inputs: int) -> Stream:
 
 
 def _workers(inventory: Inventory, number: int) -> list[str]:
-    """Pick ``number`` worker names round-robin across the hosts. 0 selects all workers."""
+    """Pick ``number`` workers round-robin across the hosts, and return their names.
+
+    If ``number`` is 0, the job uses all workers.
+    """
     names = [
         f"{host.name}/worker-{index}"
         for index in range(inventory.workers.per_host)

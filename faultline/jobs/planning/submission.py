@@ -3,12 +3,12 @@
 Starting a job takes four steps:
 
 1. Expand and check the inputs on the hosts that will read them.
-2. Assign the files to origins.
-3. Prepare the job on every origin.
+2. Assign the files to origins, the hosts that queue the job's splits.
+3. Prepare the job by storing it on every origin.
 4. Activate the job on every origin.
 
-The first origin is prepared last and activated in the same call, which saves a round trip. Nothing
-runs until that first activation. If the controller is interrupted after it, calling `start` again
+To save a round trip, one origin is prepared after all the others and activated in the same call.
+Nothing runs before that call. If the controller is interrupted afterwards, calling `start` again
 activates the remaining origins. From then on, the job runs without the controller.
 """
 
@@ -95,10 +95,11 @@ def start(
 
 
 def _activate_others(cluster: JobHosts, job: Submission) -> None:
-    """Activate a job on the remaining origins after it has started on the first.
+    """Activate a job on the remaining hosts once it has started on the first host.
 
-    If two controllers start jobs with the same name, the controller that activated the first origin
-    wins and prepares the other hosts again. Raises HostError.
+    If two controllers start jobs with the same name, the one that activates the first host wins.
+    The loser may have overwritten the job on the other hosts, so the winner sends it again to any
+    host where activation fails. Raises HostError.
     """
     others = cluster.origins(job.spec)[1:]
     for tries in range(ACTIVATION_TRIES, 0, -1):
@@ -115,10 +116,10 @@ def _activate_others(cluster: JobHosts, job: Submission) -> None:
 def files_by_origin(
     cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> dict[str, list[Row]]:
-    """Decide which files each origin will count.
+    """Decide which files each host will count.
 
-    Shared files are divided among the origins. Otherwise, each origin counts its local files.
-    Raises JobError or HostError.
+    If the hosts share their files, the files are divided among them. Otherwise, each host counts
+    its local files. Raises JobError or HostError.
     """
     origins = [host.name for host in cluster.inventory.origins]
     if request.stream and request.stream.watch:
@@ -159,16 +160,17 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 def prepare(
     cluster: JobHosts, job: Submission, origins: Iterable[str]
 ) -> dict[str, Answer | HostError]:
-    """Store the job durably on the given origins without starting it, and return the responses."""
+    """Store a job durably on the given hosts without starting it. Return their responses."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
 
 
 def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
-    """Prepare the origins that did not respond to the job name lookup. Raises HostError.
+    """Try to store the job on the hosts that did not respond when its name was looked up.
 
-    Call this before preparing the other origins. An unreachable host may have started a job with
-    this name before going down, and the other hosts must not overwrite their parts of that job.
+    Call this before storing the job on any other host. An unreachable host may have started a job
+    with the same name before going down. Failing here keeps that job from being overwritten on the
+    other hosts. Raises HostError.
     """
     if names and names.unreachable:
         results_or_raise(prepare(cluster, job, names.unreachable))
@@ -177,7 +179,10 @@ def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Nam
 def activate(
     cluster: JobHosts, spec: JobSpec, hosts: Iterable[Host] | None = None
 ) -> dict[str, Answer | HostError]:
-    """Start a prepared job on the given origins, or on all by default. This is idempotent."""
+    """Start a prepared job on the given hosts, or on all of its hosts by default.
+
+    It is safe to call this more than once.
+    """
     words = ("activate", "--job", spec.name, "--created", repr(spec.created))
     hosts = cluster.origins(spec) if hosts is None else hosts
     return cluster.on_all(lambda host: cluster.ask(host, *words), hosts)

@@ -39,7 +39,10 @@ class JobDeleted(CommandError):
 
 @dataclass
 class Progress:
-    """A job's combined progress on all origins. ``seconds`` is the time spent watching it."""
+    """A job's combined progress on all hosts.
+
+    ``seconds`` is how long the controller has been watching the job.
+    """
 
     origins: dict[str, Answer] = field(default_factory=dict)
     seconds: float = 0.0
@@ -73,7 +76,7 @@ class Progress:
 
     @property
     def had_ended(self) -> bool:
-        """True if the job had already finished on all origins when we started watching."""
+        """True if the job had already finished on all hosts when we started watching."""
         return all(origin.get("had_ended") for origin in self.origins.values())
 
     @property
@@ -90,12 +93,12 @@ class Progress:
 
     @property
     def figures(self) -> tuple[str, int, int]:
-        """The values that change while the job makes progress."""
+        """The job's phase and progress counters, which change whenever the job advances."""
         return self.phase, self.settled, self.counted
 
     @property
     def errors(self) -> dict[str, str]:
-        """The error for each origin whose host or Redis server is unreachable."""
+        """The error message for each host that is unreachable or cannot reach its Redis."""
         return {name: o["error"] for name, o in self.origins.items() if "error" in o}
 
     @property
@@ -114,30 +117,33 @@ class Progress:
 
     @property
     def away(self) -> list[str]:
-        """Origins that were unreachable or rejecting writes when the other origins finished."""
+        """The hosts that were unreachable or rejecting writes when the other hosts finished."""
         away = {name for outcome in self.outcomes.values() for name in outcome["away"]}
         return sorted((away | set(self.lost_contact)) - self.outcomes.keys())
 
     @property
     def unreachable(self) -> set[str]:
-        """Origins that are unreachable and have not reported completion."""
+        """The hosts that are unreachable and have not reported finishing the job."""
         unreachable = {name for name, o in self.origins.items() if o["phase"] == "unreachable"}
         return unreachable - self.outcomes.keys()
 
     @property
     def ended(self) -> bool:
-        """True if every origin has finished, ignoring unreachable origins that were left behind."""
+        """True if the job has finished on every host.
+
+        An unreachable host is ignored if the other hosts have finished without it.
+        """
         return self.outcomes.keys() | (self.unreachable & set(self.away)) == self.origins.keys()
 
 
 def follow(
     cluster: JobHosts, spec: JobSpec, report: Callable[[Progress], None], *, is_new: bool = True
 ) -> Progress:
-    """Report progress until the job has finished on every reachable origin.
+    """Report progress until the job has finished on every reachable host.
 
     Set ``is_new`` if the job has just started, so that the throughput includes all counted bytes.
-    Unreachable origins do not hold up the job, because other hosts adopt their splits. Ctrl-C stops
-    watching but leaves the job running. Raises JobDeleted.
+    An unreachable host does not hold up the job, because other hosts take over its splits. Ctrl-C
+    stops watching but leaves the job running. Raises JobDeleted.
     """
     hosts = {host.name: host for host in cluster.origins(spec)}
     progress = Progress(

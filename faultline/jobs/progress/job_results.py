@@ -24,17 +24,16 @@ SHOWN_DEAD = 5
 
 
 class Figures(TypedDict, total=False):
-    """A job's statistics, summed over all origins.
+    """A job's statistics, summed over all hosts.
 
     - ``counted``: seconds until every replica had all counts and a driver had added them up.
     - ``seconds``: seconds until the last replica had published the results.
-    - ``later``: the hosts that republished afterward, each with a Unix timestamp.
+    - ``revised``: True if the job was revised. Both durations then describe the latest revision.
+    - ``away``: the hosts that were unavailable when the job finished. Both durations exclude them.
+    - ``later``: the hosts that republished the results afterward, each with a Unix timestamp.
+      Republishing does not extend the durations.
     - ``published``: the size of the sorted set, as {"words", "distinct", "limit"}.
     - ``losses``: the numbers of splits "recounted" and "copied" after Redis lost data.
-
-    Both durations refer to the first time the job finished or, if it was ``revised``, the first
-    time its latest revision finished. They exclude the hosts in ``away``, which were unavailable
-    then.
     """
 
     seconds: float
@@ -81,9 +80,10 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
 
 
 def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
-    """Return each host's first outcome, skipping hosts that were unavailable or lost their disk.
+    """Return the outcome that each host reported when it first finished the job.
 
-    Older hosts only report their latest outcome.
+    Hosts that were unavailable or lost their disk are skipped. Hosts running an older version only
+    report their latest outcome, so that is used instead.
     """
     firsts = {host: outcome.get("first", outcome) for host, outcome in outcomes.items()}
     away = {name for end in firsts.values() for name in end.get("away", ())}
@@ -92,9 +92,9 @@ def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
 
 
 def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
-    """Return the total numbers of splits recounted and copied to recover from data loss.
+    """Return how many splits were recounted and how many were copied after data loss.
 
-    Older hosts do not report these numbers.
+    Hosts running an older version do not report these numbers.
     """
     counts = [host.get("losses", {}) for host in hosts]
     return {kind: sum(host.get(kind, 0) for host in counts) for kind in ("recounted", "copied")}

@@ -116,7 +116,10 @@ def record(
 
 
 def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
-    """Record a background job's run so far. Raises RunError."""
+    """Record a run from the data that a background job has produced so far.
+
+    Raises RunError.
+    """
     progress = job_progress.current_progress(cluster, spec)
     return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
 
@@ -134,7 +137,10 @@ def save_verdict(
 
 
 def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:
-    """Return {"shed.csv": content} if the stream uses the shed policy, or an empty dict."""
+    """Return {"shed.csv": content}, which lists the files that a stream dropped.
+
+    The dictionary is empty unless the stream uses `--policy shed`.
+    """
     if not spec.stream or spec.stream.policy != "shed":
         return {}
     answers = cluster.on_all(

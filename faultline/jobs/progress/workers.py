@@ -47,7 +47,10 @@ class Worker(TypedDict):
 
 
 def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
-    """Return a host's workers with their current throughput, or the average for a finished job."""
+    """Return statistics for the workers in a host's snapshot.
+
+    They show the current throughput while the job runs, and the average once it has finished.
+    """
     workers = []
     for process in snapshot["processes"]:
         if not (name := process["name"]).startswith("worker-"):

@@ -21,7 +21,11 @@ def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
 
 
 def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]:
-    """Find a job like `find`, but also return all job names if there is no exact match."""
+    """Return the result of `find`, together with the names of all jobs.
+
+    If ``name`` matches a job exactly, the names are not fetched and None is returned in their
+    place.
+    """
     if spec := _find(cluster, name):
         return spec, None
     names = job_names.ask(cluster)
@@ -49,7 +53,10 @@ def require(cluster: JobHosts, name: str = "") -> JobSpec:
 
 
 def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
-    """Return all origins of a job. Raises JobError if one was removed from the inventory."""
+    """Return all hosts that queue a job's splits.
+
+    Raises JobError if any of them has been removed from the inventory.
+    """
     hosts = cluster.origins(spec)
     if removed := set(spec.origins) - {host.name for host in hosts}:
         raise JobError(

@@ -88,7 +88,10 @@ def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
 
 
 def choose(listing: Listing, older_than: float | None, all_but: int | None) -> list[str]:
-    """Select finished jobs older than ``older_than`` seconds, sparing the ``all_but`` newest."""
+    """Select the finished jobs that are more than ``older_than`` seconds old.
+
+    ``all_but`` is the number of most recent jobs to leave out.
+    """
     jobs = listing.jobs if all_but is None else listing.jobs[all_but:]
     old = [job for job in jobs if older_than is None or job["age"] > older_than]
     return [job["name"] for job in old if job["state"] in ENDED]

@@ -1,8 +1,8 @@
 """Generate job names, handle reused names, and suggest similar names.
 
-A stored name is never reused, because a delayed write from a deleted job could be counted in the
-new job (see docs/design.md). If a user reuses a deleted job's name, the new job gets a numeric
-suffix and can be found by either name.
+Two jobs are never stored under the same name, because a delayed write from a deleted job could be
+counted in the new job (see docs/design.md). If a user reuses a deleted job's name, the new job is
+stored with a numeric suffix. It can be looked up with or without the suffix.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def automatic(kind: str = "job") -> str:
 
 
 def available_name(name: str, names: Names) -> str:
-    """Return ``name``, adding a numeric suffix if it belonged to a deleted job."""
+    """Return ``name``, with a numeric suffix added if a deleted job had the same name."""
     if name not in names.deleted:
         return name
     numbered = (f"{name}.{number}" for number in count(2))

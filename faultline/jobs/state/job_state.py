@@ -1,8 +1,8 @@
 """Determine a job's state and what it is waiting for. All commands share this logic.
 
-The state is derived from each host's report on its replica and driver (`python -m wc state`), and
-reflects the slowest part of the job. All numbers exclude splits from retracted files, whether or
-not those splits had been applied.
+Each host reports on its replica and driver through `python -m wc state`. The slowest part of the
+job determines the overall state. Splits from retracted files are left out of all numbers, even if
+they had already been counted.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class JobState:
 
     @property
     def waiting(self) -> str:
-        """All pending steps on one line, or an empty string if the job has finished."""
+        """A one-line list of what the job is waiting for, or "" if it has finished."""
         return "; ".join(format_wait(step).removesuffix(".") for step in self.waits_for)
 
     def figures(self) -> StateFigures:
@@ -206,7 +206,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
 def _manual_steps(
     jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
 ) -> list[str]:
-    """Return the pending steps that require the user to run read-repair."""
+    """List what the job is waiting for when it needs the user to run `fab read-repair`."""
     if text := drift.missing_text(missing):
         return [f"`fab read-repair`: {text}"]
     if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
@@ -220,10 +220,11 @@ def _manual_steps(
 
 
 def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Merge the hosts' reasons for waiting into one reason per replica, origin or process.
+    """Merge the hosts' reports of what is blocking a job, keeping one reason per subject.
 
-    If a replica only fails for remote hosts, as in a partition, the reason lists those hosts. If a
-    host appears as both a replica and an origin, only the origin entry is kept.
+    A subject is a process, a replica or an origin (a host that queues splits). If only other hosts
+    report a problem with a replica, as in a partition, the reason names those hosts. If a host is
+    reported as both a replica and an origin, only the origin entry is kept.
     """
     merged = {}
     for subject in dict.fromkeys(subject for troubles in by_host.values() for subject in troubles):
@@ -244,9 +245,9 @@ def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, st
 def _blocked_steps(
     answers: Mapping[str, HostState], jobs: dict[str, JobFacts], silent: dict[str, str]
 ) -> list[str]:
-    """Return pending steps for replicas that reject writes and for blocked drivers and workers.
+    """Describe each replica that rejects writes, and each blocked driver or worker.
 
-    Older hosts do not report this information.
+    Hosts running an older version do not report this information.
     """
     refusing = {
         host: answer["refuses"] for host, answer in answers.items() if answer.get("refuses")
@@ -260,7 +261,10 @@ def _blocked_steps(
 
 
 def _progress(origin: OriginFacts) -> tuple[int, int, int]:
-    """Return a sort key that orders by revision, then by the number of settled splits."""
+    """Return a sort key that ranks reports of a host's progress from oldest to newest.
+
+    Reports are ordered by job revision, then by the number of splits that need no further work.
+    """
     return origin.get("revision", 0), -1 if origin["total"] is None else 0, _settled(origin)
 
 
@@ -269,9 +273,10 @@ def _settled(origin: OriginFacts) -> int:
 
 
 def _live(origin: OriginFacts) -> dict[str, Any]:
-    """Return an origin's total and applied split counts, excluding retracted splits.
+    """Return how many splits a host is responsible for, and how many have been applied.
 
-    Older hosts do not report how many retracted splits were never applied.
+    Both numbers exclude retracted splits. Hosts running an older version do not report how many
+    splits were retracted before being applied.
     """
     retracted, total = origin.get("retracted", 0), origin["total"]
     return {
@@ -302,7 +307,7 @@ def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
 def _not_equal(
     jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
 ) -> list[str]:
-    """Return a pending step for each replica that needs to catch up."""
+    """Return a message for each replica that must catch up before the job can finish."""
     reasons = [f"{host} to receive the job" for host in unaware]
     left_out = {h for job in jobs.values() for h in (job.get("outcome") or {}).get("away", ())}
     for host, job in jobs.items():
@@ -324,12 +329,15 @@ def _not_equal(
 
 
 def _digest(job: JobFacts, origin: str) -> str | None:
-    """Return an origin's digest, or None if the host is too old to report it."""
+    """Return a replica's digest of the splits queued by the host ``origin``.
+
+    Return None if the replica's host runs an older version that does not report this digest.
+    """
     return job["origins"][origin].get("digest")
 
 
 def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
-    """Describe the data that a replica is missing from one origin."""
+    """Describe what a replica is missing from one host's share of the job."""
     splits = _settled(best) - _settled(origin)
     retractions = max(best.get("retracted_total", 0), best.get("retracted", 0)) - origin.get(
         "retracted", 0

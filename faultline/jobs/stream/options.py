@@ -45,7 +45,10 @@ def stream_options(
     window: QuantityOption = None,
     watch: str | os.PathLike[str] | None = None,
 ) -> Stream:
-    """Validate the options and return a stream with no start time yet. Raises UsageError."""
+    """Validate the options and return the stream's settings. Raises UsageError.
+
+    The start time is filled in later.
+    """
     if watch:
         if (rate, ramp, batch) != (None, None, None) or loop or poisson:
             raise UsageError(

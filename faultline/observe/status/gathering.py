@@ -21,8 +21,8 @@ from wc.core.records import HostState, Snapshot, StreamFacts
 class HostStatus(TypedDict):
     """The status of one host.
 
-    ``not_ready`` maps user programs to the reason they are not ready. ``idle`` is true if the host
-    is not configured to run any processes.
+    For each user program that is not ready, ``not_ready`` gives the reason. ``idle`` is true if the
+    host is not configured to run any processes.
     """
 
     address: str

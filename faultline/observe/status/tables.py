@@ -175,7 +175,7 @@ def published(replica: ReplicaStatus) -> str:
 
 
 def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
-    """Describe what each host's background repair has copied since it started."""
+    """Describe how much data each host's background repair process has copied so far."""
     text = _text("background repair: ")
     parts = []
     for name, figures in repairs.items():
@@ -235,7 +235,7 @@ def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:
 
 
 def verdict(status: Status) -> Text:
-    """Return the headline, with the job's incidents and pending steps."""
+    """Summarize the status, including the job's incidents and what it is waiting for."""
     text = headline(status)
     if job := status["job"]:
         if incidents := events(job["stats"], job["losses"]):

@@ -22,7 +22,7 @@ PINK, SKY, YELLOW, GREY, BLACK = "#CC79A7", "#56B4E9", "#F0E442", "#888888", "#2
 
 @dataclass(frozen=True)
 class Line:
-    """A line that plots one column of samples.csv, divided by ``unit``."""
+    """A chart line that plots a column of samples.csv. Values are divided by ``unit``."""
 
     column: str
     label: str
@@ -197,7 +197,10 @@ class Label:
 
 @dataclass(frozen=True)
 class Lanes:
-    """The layout of the event panel. Each host has a marker lane, followed by lanes for bars."""
+    """The layout of a timeline's event panel, which is divided into horizontal lanes.
+
+    Each host has one lane for instantaneous events, followed by lanes for events with a duration.
+    """
 
     first: dict[str, int]
     labels: list[Label]
@@ -205,7 +208,10 @@ class Lanes:
 
 
 def lanes(timeline: Timeline, character: float) -> Lanes:
-    """Lay out the event panel. ``character`` is a character's width as a fraction of the axis."""
+    """Lay out the timeline's event panel.
+
+    ``character`` is the width of one character of label text, as a fraction of the time axis.
+    """
     first: dict[str, int] = {}
     labels: list[Label] = []
     count = 0
@@ -232,7 +238,7 @@ def lanes(timeline: Timeline, character: float) -> Lanes:
 def steps(line: Line, timeline: Timeline) -> tuple[list[float], list[float]]:
     """Return the x and y coordinates for a step plot, using NaN for missing measurements.
 
-    The first point marks the start of the first step. Every other point marks the end of a step.
+    The first point marks the start of the first step. Each later point marks the end of a step.
     """
     ends = [float(end or 0) for end in timeline.columns["second"]]
     values = [

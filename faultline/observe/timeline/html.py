@@ -85,7 +85,11 @@ def _log_tick_count(panel: chart.Panel, timeline: Timeline) -> int:
 
 
 def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
-    """Draw the events, using one trace per marker type and one per event with a duration."""
+    """Draw the timeline's events.
+
+    Instantaneous events share one plotly trace per marker type. Each event with a duration has its
+    own trace.
+    """
     # An invisible point keeps the lanes visible when there are no events.
     figure.add_trace(Scatter(x=[0], y=[0], opacity=0, hoverinfo="skip", showlegend=False), 1, 1)
     for label in lanes.labels:

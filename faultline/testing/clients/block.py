@@ -58,7 +58,7 @@ class Clients(History):
 
 
 def cluster_environment(cluster: CoreCluster) -> Environment:
-    """Return an environment that looks up faults on the given cluster."""
+    """Return an `Environment` that lets the history checker look up the cluster's faults."""
     return Environment(lambda since: cluster.faults(last=max(0, wall_clock() - since) + 60))
 
 
@@ -122,7 +122,10 @@ def clients(
 
 
 def _enter(inventory: Inventory, name: str) -> list[str]:
-    """Return the command prefix for running on a host. Raises Error if it is unavailable."""
+    """Return the prefix that makes a command run on the named host.
+
+    Raises `Error` if the host is unavailable.
+    """
     host = inventory.host(name)
     try:
         with connect_from_outside(inventory, host) as connector:

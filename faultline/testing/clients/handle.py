@@ -31,7 +31,10 @@ SHOWN_LINES = 40
 
 
 class Client:
-    """A handle to a client process. If it is killed, ``on_kill`` is called with its name."""
+    """A handle to a client process.
+
+    If the process is killed, ``on_kill`` is called with the client's name.
+    """
 
     def __init__(self, name: str, logs: Path, on_kill: Callable[[str], None]) -> None:
         self.name, self._on_kill, self._log = name, on_kill, logs / f"client-{name}.log"
@@ -64,7 +67,10 @@ class Client:
         return ENDED if self._code() is not None else self._stage
 
     def _code(self) -> int | None:
-        """Return the exit code without reaping the process, so its group ID cannot be reused."""
+        """Return the client's exit code without reaping its process.
+
+        Leaving the process unreaped prevents the kernel from reusing its process group ID.
+        """
         if self._process is None or self._process.returncode is not None:
             return self._process.returncode if self._process else 0
         end = os.waitid(os.P_PID, self._process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)

@@ -1,7 +1,8 @@
 """The client process that handle.py starts on a host for `cluster.clients()`.
 
-The client and the controller synchronize over a socket, where each byte advances one stage. The
-client sends AT_LOOP, ONE_ROUND and LEFT_LOOP. The controller sends GO, STOP and ALL_LEFT.
+The client and the controller synchronize over a socket. Each side sends one byte whenever it
+reaches a new stage. The client's stages are AT_LOOP, ONE_ROUND and LEFT_LOOP. The controller's
+stages are GO, STOP and ALL_LEFT.
 """
 
 from __future__ import annotations
@@ -43,10 +44,11 @@ class Host:
 
 @dataclass(frozen=True)
 class Shared:
-    """Settings shared by all clients in a block.
+    """Settings shared by all clients in a `cluster.clients()` block.
 
-    ``work`` contains the pickled client function and `no_answer` types. ``path`` is the
-    controller's `sys.path`, and ``modules`` maps its imported modules to their files.
+    ``work`` is a pickle of the client function and the `no_answer` exception types. ``path`` is the
+    controller's `sys.path`. ``modules`` gives the file of each module that the controller has
+    imported.
     """
 
     work: bytes
@@ -96,7 +98,10 @@ class ClientHistory(History):
             self._control.sendall(b"." * more)
 
     def _listen(self) -> None:
-        """Receive stage changes, and kill this process group when the controller disconnects."""
+        """Listen for the controller's start and stop messages.
+
+        When the controller disconnects, kill this client's process group.
+        """
         try:
             for stage in self._stages.values():
                 if self._control.recv(1):

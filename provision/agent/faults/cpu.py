@@ -36,7 +36,10 @@ class LimitCpu(Fault):
 
 
 class CpuShare(TypedDict):
-    """The fields of cgroups.probe.Measurement. `escaped` lists any processes outside the cgroup."""
+    """The result of a CPU measurement, with the fields of `cgroups.probe.Measurement`.
+
+    `escaped` lists any of the program's processes that are outside its cgroup.
+    """
 
     seconds: float
     share: float
@@ -47,7 +50,7 @@ class CpuShare(TypedDict):
 
 
 class MeasureCpu(Request[CpuShare]):
-    """Measure how much CPU time a program's cgroup can get under load."""
+    """Measure how much CPU time is available to a program's cgroup under load."""
 
     program: str
     group: str

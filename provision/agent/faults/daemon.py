@@ -1,8 +1,9 @@
 """Run a function, such as a fault's timer, in a daemon process.
 
-The daemon has its own session, no standard streams, init as its parent and / as its working
-directory. It therefore outlives the command that started it, the SSH connection and supervisord.
-Its code is already in memory, so it keeps working even if its files are deleted.
+The daemon runs in its own session, with no standard streams. Its parent is init, and its working
+directory is `/`. It therefore keeps running after the calling command exits, the SSH connection
+closes or supervisord stops. Its code is already in memory, so it even survives the deletion of its
+source files.
 """
 
 import os

@@ -1,9 +1,9 @@
-"""Inject and heal faults on this host, guaranteeing that they heal even if the caller dies.
+"""Inject and heal faults on this host. A fault heals even if the caller dies.
 
-`StartFault` first writes the record, then starts the timer, and only then injects the fault. If the
-agent is killed before the timer starts, nothing has been broken yet. If it is killed later, the
-timer heals the fault. Healing is idempotent, so it is safe for the timer, the user and `provision`
-to all attempt it.
+`StartFault` first records the fault on disk, then starts a timer process, and only then injects the
+fault. If the agent is killed before the timer starts, nothing has been broken yet. If it is killed
+later, the timer heals the fault. Healing is idempotent, so the timer, the user and `fab provision`
+can all safely heal the same fault.
 """
 
 import math
@@ -46,11 +46,11 @@ class Ending(TypedDict):
 
 
 class StartFault(Request[Any]):
-    """Inject a fault that expires after `seconds`, and return the result of its `prepare` method.
+    """Inject a fault for `seconds`, and return the result of its `prepare` method.
 
-    The fault replaces any active fault of the same `kind` on the same `target`. If `every` is set,
-    it is repeated at that interval. If `seconds` is 0, it is a one-shot fault that needs no record
-    or healing.
+    The new fault replaces any active fault of the same `kind` on the same `target`. If `every` is
+    set, the fault is repeated at that interval. If `seconds` is 0, the fault is injected once and
+    is never recorded as active or healed.
     """
 
     # Timers and commands from an older version would not understand the record.
@@ -119,7 +119,7 @@ class StartFault(Request[Any]):
             self.fault.heal(folder, record)
 
     def _time(self, folder: str, record: Record) -> None:
-        """Wait for the deadline, then heal the fault, retrying until it succeeds."""
+        """Wait until a fault expires, then heal it, retrying on failure."""
         records, delays = Records(folder), iter(RETRY_SECONDS)
         with suppress(Exception):  # it is better to heal early than never
             self._await_end(folder, record)
@@ -186,7 +186,10 @@ class EndFaults(Request[Ending]):
 
 
 def _end(folder: str, record: Record) -> None:
-    """Heal a fault and remove its record, if it is still active. The caller must hold the lock."""
+    """If a fault is still active, heal it and remove its record.
+
+    The caller must hold the lock on the fault records.
+    """
     if (records := Records(folder)).exists(record.id):
         decode(record.effect).heal(folder, record)
         records.close(record)

@@ -18,7 +18,11 @@ class Fault(Message):
     timeout: ClassVar[float] = 90
 
     def prepare(self, folder: str) -> Any:
-        """Return JSON-serializable state to save as `record.before`, without breaking anything."""
+        """Return any state that should be saved before the fault is injected.
+
+        The state must be JSON-serializable, and is stored as `record.before`. This method must not
+        disrupt the host.
+        """
 
     def inject(self, folder: str, record: Record) -> None:
         raise NotImplementedError

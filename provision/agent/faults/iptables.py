@@ -25,9 +25,10 @@ class Rule(TypedDict):
 
 
 def chain(cluster: str, hook: str) -> str:
-    """Return the name of the cluster's chain for `hook`.
+    """Return the name of the cluster's iptables chain for `hook` (INPUT or OUTPUT).
 
-    Cluster names have at most 12 characters, so this fits the iptables limit of 28.
+    Cluster names have at most 12 characters, so the result stays within the 28-character limit on
+    chain names.
     """
     return f"FL-{cluster}-{hook.removesuffix('PUT').lower()}"
 

@@ -71,7 +71,10 @@ class PacketQueue:
             self.socket.send(b"".join(verdicts))
 
     def close(self, held: list[bytes]) -> None:
-        """Release all packets and close the queue. The kernel would drop any that were left."""
+        """Release all waiting packets, then close the queue.
+
+        The kernel drops any packets that are still in a queue when it closes.
+        """
         self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))  # stop queueing new packets
         for start in range(0, len(held), BATCH):
             self.accept(held[start : start + BATCH])

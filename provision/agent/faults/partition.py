@@ -10,7 +10,11 @@ from provision.agent.records.records import Record
 
 
 class Hold(TypedDict):
-    """An NFQUEUE delay that lasts `seconds`. `senders` maps host names to addresses."""
+    """Settings for delaying incoming packets with NFQUEUE.
+
+    `seconds` is how long the fault lasts. `senders` maps the sending hosts' names to their
+    addresses.
+    """
 
     senders: dict[str, str]
     seconds: float
@@ -19,9 +23,11 @@ class Hold(TypedDict):
 
 
 class Partition(Fault):
-    """Drop packets with firewall rules, or slow them down with tc (`queue`) or NFQUEUE (`hold`).
+    """A fault that drops or slows down packets.
 
-    `ports` lists any ports that the rules are restricted to, so that `fab heal` can test them.
+    Firewall rules drop the packets. To slow them down instead, set `queue` to use tc or `hold` to
+    use NFQUEUE. If the rules only apply to certain ports, `ports` lists them so that `fab heal` can
+    test those ports.
     """
 
     cluster: str
@@ -59,7 +65,11 @@ class Partition(Fault):
 
 
 class StallClients(Fault):
-    """Simulate a partition without a firewall by creating `files` that stall our Redis clients."""
+    """Simulate a partition on a host that has no firewall.
+
+    This fault creates the marker files listed in `files`. faultline's Redis clients stall while the
+    files exist.
+    """
 
     files: Sequence[str]
 

@@ -1,9 +1,9 @@
 """Simulate a power cut on this host, and restore power afterwards.
 
-A power cut has two steps, so that all affected hosts stop before any of them dies. `PowerCut`
-freezes all processes, and `FinishPowerCut` kills them and discards their unsynced writes. It does
-that by replacing the disk image (provision/agent/disk.py) with a copy, which contains only the data
-that reached the device. supervisord keeps running so that it can restart the programs.
+A power cut has two steps, so that every affected host is frozen before any process is killed.
+First, `PowerCut` freezes all processes. Then `FinishPowerCut` kills them and replaces the disk
+image (provision/agent/disk.py) with a copy. The copy contains only the data that reached the
+device, so unsynced writes are lost. supervisord keeps running so that it can restart the programs.
 """
 
 import json

@@ -48,7 +48,10 @@ def add(queue: Queue) -> None:
 
 
 def remove(queue: Queue) -> None:
-    """Remove the queue with this exact handle, if the queue and its device still exist."""
+    """Remove a tc queue, identified by its handle.
+
+    Do nothing if the queue or its network device no longer exists.
+    """
     handle = f"{queue['handle']}:"
     if (device := _device(queue)) and handle in _root_handles(device):
         time.sleep(min(queue["delay"] + queue["jitter"], DRAIN_SECONDS) if queue["delay"] else 0)

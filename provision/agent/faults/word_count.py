@@ -14,9 +14,10 @@ from provision.agent.records.records import Record
 
 
 class ArmCrashPoint(Fault):
-    """Write a file that tells a worker to die at a crash point (wc/worker/crash_points.py).
+    """Write a file that tells a worker to crash at a specific point in its code.
 
-    The file is written as the worker's `user`, so that root never follows a planted symlink.
+    See wc/worker/crash_points.py. The file is written as `user`, the worker's account, so that root
+    cannot be tricked into following a symlink.
     """
 
     worker: str
@@ -50,9 +51,10 @@ class ArmCrashPoint(Fault):
 
 
 class WipeRedis(Fault):
-    """Pause Redis and any checkpoint process, delete the data files, and kill both processes.
+    """Delete the Redis data files, then kill Redis and any checkpoint process.
 
-    Pausing them first stops them from writing new files, so Redis is sure to restart empty.
+    Both processes are paused first so that they cannot write new files. This guarantees that Redis
+    restarts empty.
     """
 
     user: str

@@ -87,7 +87,10 @@ def _set_names(name: str, hosts: dict[str, str]) -> None:
 
 
 def _real_user() -> tuple[int, int] | None:
-    """Return the UID and GID that root maps to in a single-user namespace, or None elsewhere."""
+    """Return the UID and GID of the real user behind root in this user namespace.
+
+    Return None unless the namespace maps exactly one user.
+    """
     try:
         users, groups = (_read(f"/proc/self/{kind}_map").split() for kind in ("uid", "gid"))
     except FileNotFoundError:  # this kernel has no user namespaces
@@ -96,7 +99,10 @@ def _real_user() -> tuple[int, int] | None:
 
 
 def _add_to_passwd(uid: int, gid: int) -> None:
-    """Add the user to /etc/passwd if missing, as in a container started with a numeric UID."""
+    """Add an entry for the user to /etc/passwd if there is none.
+
+    The entry can be missing in a container that was started with a numeric UID.
+    """
     try:
         pwd.getpwuid(uid)
     except KeyError:

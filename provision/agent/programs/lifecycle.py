@@ -26,7 +26,10 @@ ALL_PROGRAMS = "*"
 
 
 def kept_down_by(record: Record) -> str:
-    """Return the program that a fault keeps down, ALL_PROGRAMS for a power cut, or ""."""
+    """Return the name of the program that a fault prevents from running.
+
+    Return ALL_PROGRAMS for a power cut, or "" if the fault does not keep any program down.
+    """
     if record.fault == "power-cut":
         return ALL_PROGRAMS
     return record.target if record.fault in ("stop", "stop-redis", "kill") else ""
@@ -88,7 +91,10 @@ def await_stop(folder: str, name: str, *, kill: bool) -> None:
 
 
 class StartPrograms(Request[None]):
-    """Start programs and clear any faults that keep them down, then wait for the `awaited` ones."""
+    """Start programs, clearing any faults that prevent them from running.
+
+    Then wait for the programs listed in `awaited` to come up.
+    """
 
     names: Sequence[str]
     awaited: Sequence[str] = ()
@@ -129,7 +135,11 @@ class RestartPrograms(Request[None]):
 
 
 class KillPrograms(Request[None]):
-    """Kill programs ahead of a `RestartPrograms`, so that all hosts are down at the same time."""
+    """Kill programs in preparation for a `RestartPrograms` request.
+
+    This is a separate request so that the programs are down on every host before any of them
+    restarts.
+    """
 
     names: Sequence[str]
 
@@ -151,7 +161,11 @@ def _has_executed(process: processes.Process) -> bool:
 
 
 def _delete_data(folder: str, name: str) -> None:
-    """Delete a program's logs and data. The data is deleted as its owner, in case of symlinks."""
+    """Delete a program's logs and data.
+
+    The data is deleted with its owner's permissions, so that root cannot be tricked into following
+    a symlink.
+    """
     from provision.agent import commands  # noqa: PLC0415 - most faults need no subprocess
 
     for log in Path(folder, "log").glob(f"{name}.log*"):

@@ -80,12 +80,19 @@ def main(state: str, archive: str, *words: str) -> int:
 
 
 def _version(member: tarfile.TarInfo) -> list[int]:
-    """Return the values that identify a file's version. In the archive, mtime holds a checksum."""
+    """Return the mtime, size and mode that identify the version of an archived file.
+
+    The archive stores a checksum of the file's contents in the mtime field.
+    """
     return [int(member.mtime), member.size, member.mode]
 
 
 def _is_as_shipped(path: str) -> bool:
-    """Return True if a file is unmodified, meaning that its mtime still matches its checksum."""
+    """Return True if a file has not been modified since it was unpacked.
+
+    Unpacking sets a file's mtime to a checksum of its contents, so the two match until the file is
+    modified.
+    """
     if os.path.islink(path) or not os.path.isfile(path):
         return False
     seconds = os.stat(path).st_mtime
@@ -93,7 +100,11 @@ def _is_as_shipped(path: str) -> bool:
 
 
 def _adopted(tar: tarfile.TarFile) -> Preparation:
-    """Build the initial record for a directory, preserving any files that the program modified."""
+    """Build a `Preparation` record for a directory that does not have one yet.
+
+    Files that the program has modified are recorded as already unpacked, so that they are not
+    overwritten.
+    """
     written = (m for m in tar if os.path.isfile(m.name) and not _is_as_shipped(m.name))
     return Preparation(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
 
@@ -140,7 +151,10 @@ def _run(init: list[str]) -> str:
 
 
 def _sync_all() -> None:
-    """Sync all files before the record is saved, so that a power cut cannot leave them empty."""
+    """Sync all files to disk, so that a power cut cannot leave them empty.
+
+    Call this before recording that the directory has been prepared.
+    """
     for folder, _, names in os.walk("."):
         for path in (Path(folder, name) for name in (*names, ".")):
             if (path.is_file() or path.is_dir()) and not path.is_symlink():
@@ -149,9 +163,10 @@ def _sync_all() -> None:
 
 
 def _save(path: Path, record: Preparation) -> None:
-    """Save the record durably.
+    """Save a `Preparation` record and sync it to disk.
 
-    After a power cut, a stale record could cause the program's data to be deleted.
+    Without the sync, a power cut could bring back an older record that marks the setup as
+    unfinished. The next start would then delete the program's data.
     """
     if path.exists() and path.read_text() == json.dumps(record):
         return

@@ -1,7 +1,8 @@
 """Find and signal all of a program's processes.
 
-A process group is not enough, because daemons and PostgreSQL backends leave it. Instead, we rely on
-the program's reaper (reaper.py), which adopts orphans and so remains an ancestor of every process.
+Signalling the process group is not enough, because daemons and PostgreSQL backends leave the group.
+Instead, we search from the program's parent process, the reaper (reaper.py). The reaper adopts
+orphans, so all of the program's processes remain its descendants.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
 
 
 def descendants(pid: int) -> list[Process]:
-    """Return a process's live descendants, with parents before children and siblings by age."""
+    """Return a process's live descendants.
+
+    Parents come before their children, and siblings are ordered by age.
+    """
     children = defaultdict(list)
     for process in processes.all_processes():
         children[process.parent].append(process)
@@ -42,7 +46,11 @@ def is_reaper(pid: int) -> bool:
 
 
 def main_process(pid: int) -> Process:
-    """Return the reaper's main child if `pid` is a reaper, or otherwise the process itself."""
+    """Return a program's main process, given the PID that supervisord reports.
+
+    If the PID belongs to the wrapper in reaper.py, the main process is the wrapper's first child.
+    Otherwise, it is the process with that PID.
+    """
     members = descendants(pid) if is_reaper(pid) else []
     return members[0] if members else processes.look(pid)
 
@@ -50,8 +58,8 @@ def main_process(pid: int) -> Process:
 def of(main: Process, *, with_children: bool = False) -> ProcessTree:
     """Return the processes that a fault should affect, given a program's main process.
 
-    For a user's program, this is every descendant of the reaper. For a built-in program, it is only
-    the main process, unless `with_children` is set.
+    A fault in a user's program affects all of its processes, including orphans (see reaper.py). A
+    fault in a built-in program affects only the main process, unless `with_children` is set.
     """
     if is_reaper(main.parent):
         return ProcessTree(processes.look(main.parent), with_top=False)
@@ -71,7 +79,10 @@ def kill_program(main: Process, *, with_children: bool = False) -> None:
 
 
 class ProcessTree(NamedTuple):
-    """A process, its descendants, or both. Methods raise TimeoutError if a signal has no effect."""
+    """A set of processes to signal together: one process, its descendants, or both.
+
+    Methods raise TimeoutError if a signal has no effect.
+    """
 
     top: Process
     with_top: bool
@@ -129,7 +140,8 @@ def _alive(members: list[Process]) -> list[Process]:
 def _is_stopped(member: Process, members: list[Process]) -> bool:
     """Return True if all of a process's threads are stopped and another SIGSTOP is pending.
 
-    The pending signal tells the throttling loop (cgroups/slowing.py) not to resume the process.
+    The CPU limiter in cgroups/slowing.py also stops and resumes processes. The pending signal tells
+    the limiter to leave this process paused.
     """
     idle = {"T", "t", *processes.GONE}
     if any(one.parent == member.pid and one.state == "T" for one in members):

@@ -1,4 +1,4 @@
-"""Wait until the programs on this host are ready, and explain why some are not."""
+"""Wait for the programs on this host to become ready, and diagnose any that do not."""
 
 import os
 import signal
@@ -23,7 +23,8 @@ NOT_FOUND = "no such program on this host"
 class NotReady(TypedDict):
     """The reason why a program is not ready.
 
-    `ended_at` is the time of a recent exit, or 0. `is_final` is True if waiting will not help.
+    `ended_at` is the time at which the program exited, or 0 if it has not exited recently.
+    `is_final` is True if waiting longer will not help.
     """
 
     reason: str
@@ -77,7 +78,10 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
 
 
 def _examine(folder: str, name: str, check: str) -> NotReady:
-    """Check whether a program is ready. The returned reason is empty if it is."""
+    """Return a `NotReady` that explains why a program is not ready.
+
+    If the program is ready, the explanation is an empty string.
+    """
     try:
         info = supervisord.info(folder, name)
     except OSError as error:
@@ -103,7 +107,7 @@ def _examine(folder: str, name: str, check: str) -> NotReady:
 
 
 def _not_found(log: str) -> str:
-    """Return the log's last line if it reports that the command was not found, or else ""."""
+    """Return the last line of a log if it is a "command not found" error, or "" otherwise."""
     with suppress(OSError), open(log, "rb") as file:
         line = _tail(file.fileno()).rpartition("\n")[2]
         return line if line.endswith(NOT_FOUND) else ""

@@ -60,10 +60,11 @@ class Reaper:
         _exit_with(self._code or 0)
 
     def _enter_group(self) -> None:
-        """Join the program's cgroup, first killing any processes left by a previous reaper.
+        """Kill any leftover processes in the program's cgroup, then join the cgroup.
 
-        The signal-based fallback for cgroups only discovers children of existing members, so the
-        reaper must be a member for adopted orphans to be found.
+        Where cgroups are emulated with signals, a process is only discovered if its parent is
+        already in the group. This process becomes the parent of the program's orphans, so it must
+        be in the group too.
         """
         with suppress(GroupError, OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
@@ -98,7 +99,10 @@ class Reaper:
             os._exit(127)
 
     def _await_end(self) -> int | None:
-        """Wait for a stop or kill signal and return it, or None if the main process exits first."""
+        """Wait for a signal that asks to stop or kill the program, and return the signal.
+
+        Return None if the program's main process exits first.
+        """
         while self._code is None:
             number = signal.sigwait(AWAITED)
             if number in REQUESTS:
@@ -171,7 +175,7 @@ def _signal_name(number: int) -> str:
 
 
 def _exit_with(code: int) -> NoReturn:
-    """Exit with status `code`. If it is negative, kill this process with that signal instead."""
+    """Exit with status `code`, or kill this process with signal `-code` if `code` < 0."""
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         with suppress(OSError):  # SIGKILL has no handler

@@ -67,7 +67,10 @@ def main() -> None:
 
 
 def adjust(folder: str, count: int) -> None:
-    """Start or stop extra workers without waiting. A worker that a fault keeps down stays down."""
+    """Start or stop extra workers so that `count` workers run in total.
+
+    This does not wait for the workers, and never starts a worker that is down because of a fault.
+    """
     try:
         to_start, to_stop = changes(supervisord.programs(folder), count)
         if to_start or to_stop:

@@ -49,15 +49,18 @@ def start(folder: str, program: dict[str, Any]) -> None:
 
 
 def stop(folder: str, program: dict[str, Any]) -> bool:
-    """Send SIGTERM and disable restarts, without waiting. Return False if it was not running."""
+    """Send SIGTERM to a program and disable its restarts, without waiting for it to exit.
+
+    Return False if the program was not running.
+    """
     return not _call(folder, "stopProcess", full_name(program), ignored=NOT_RUNNING)
 
 
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
     """Call an XML-RPC method and return the structs in the response.
 
-    An XML-RPC fault raises OSError, unless its code is `ignored`, in which case it is returned as a
-    struct.
+    Raises OSError if supervisord returns an error. An error whose code matches the `ignored`
+    argument is returned as a struct instead.
     """
     import socket  # noqa: PLC0415 - many requests never ask supervisord
     from xml.etree import ElementTree  # noqa: PLC0415

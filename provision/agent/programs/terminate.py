@@ -64,7 +64,10 @@ class TerminateAll(Request[None]):
 
 
 def _processes(folder: str, uids: set[int]) -> dict[Process, str]:
-    """Return the host's processes, including the reapers' descendants, with their command lines."""
+    """Return the host's processes and their command lines.
+
+    This includes every process started by the user's programs (see reaper.py).
+    """
     found = []
     for process in processes.all_processes():
         with suppress(OSError):  # it has exited
@@ -78,9 +81,12 @@ def _processes(folder: str, uids: set[int]) -> dict[Process, str]:
 def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     """Return True if a process belongs to this host.
 
-    A process qualifies if its environment points to the host's supervisord. It also qualifies if it
-    runs inside the host's directory and either mentions that directory on its command line or runs
-    as one of `uids` with no terminal. This rules out a user's interactive shell.
+    The process must meet one of these conditions, which are chosen to exclude a user's interactive
+    shell:
+
+    - Its environment points to the host's supervisord.
+    - It runs in the host's directory, and its command line mentions that directory.
+    - It runs in the host's directory, belongs to one of `uids` and has no terminal.
     """
     words, owner = processes.command_line(process.pid), os.stat(f"/proc/{process.pid}")
     names_folder = any(f"{folder}/" in word for word in words)

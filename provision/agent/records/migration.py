@@ -4,10 +4,10 @@ from typing import Any
 
 
 def from_shell_commands(record: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields needed to upgrade an old record to the current format.
+    """Return the fields needed to upgrade an old fault record to the current format.
 
-    Faults that interact with other faults are converted to their current equivalent. The rest keep
-    their shell command.
+    Faults that can interact with other faults, such as pauses and power cuts, are converted to the
+    current `Fault` classes. Any other fault is still healed by the shell command in its record.
     """
     kind, before, program = record["fault"], record["before"], {"program": record["target"]}
     arguments: dict[str, Any] = {}

@@ -68,7 +68,10 @@ class Records:
         files.replace(self.folder / f"{record.id}.json", json.dumps(content, indent=1))
 
     def write_timer(self, record: Record, timer: Process) -> None:
-        """Record the timer's process. No sync is needed, because a power cut kills the timer."""
+        """Record which process is acting as a fault's timer.
+
+        The file is not synced to disk, because the timer would not survive a power cut anyway.
+        """
         content = {"pid": timer.pid, "start": timer.start, "boot": record.boot}
         files.replace(self.folder / f"{record.id}.timer", json.dumps(content), durably=False)
 
@@ -106,7 +109,10 @@ class Records:
 
     @contextmanager
     def lock(self) -> Iterator[None]:
-        """Serialize changes to this host's faults. After LOCK_SECONDS, proceed without the lock."""
+        """Hold a lock so that only one process at a time changes this host's faults.
+
+        If the lock is still unavailable after LOCK_SECONDS, proceed without it.
+        """
         self.folder.mkdir(mode=0o700, exist_ok=True)
         with files.opened(self.folder) as descriptor:
             deadline = time.monotonic() + LOCK_SECONDS
@@ -141,5 +147,8 @@ def boot_id() -> str:
 
 
 def since_boot() -> float:
-    """Return the seconds since boot, which include suspended time and ignore clock changes."""
+    """Return the number of seconds since boot, including any time spent suspended.
+
+    Changes to the system clock do not affect the result.
+    """
     return time.clock_gettime(time.CLOCK_BOOTTIME)

@@ -150,15 +150,18 @@ def disk_script(folder: str) -> str:
 
 
 def foreign_script(*folders: str) -> str:
-    """Return a script that prints any of `folders` that exist but were not created by us."""
+    """Return a script that lists directories that faultline did not create.
+
+    The script checks each path in `folders`, skipping any that do not exist.
+    """
     return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
 
 
 def is_damaged(folder: str) -> str:
-    """Return a shell command that tests whether Redis last failed to start due to corrupt data.
+    """Return a shell command that tests whether corrupt data kept Redis from starting.
 
-    A start that is still in progress is ignored, because supervisord may be retrying. Data written
-    by an incompatible server does not count as corrupt.
+    Only the last completed attempt counts, because supervisord may be in the middle of a retry.
+    Data written by an incompatible server is not considered corrupt.
     """
     return (
         f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"

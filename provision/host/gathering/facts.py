@@ -181,7 +181,10 @@ def library(text: str) -> dict[str, Any]:
 
 
 def roster(text: str) -> dict[str, dict[str, Any]]:
-    """Merge rosters (one JSON object per line) into a dict by host name, skipping bad lines."""
+    """Merge lists of cluster members into one dict, keyed by host name.
+
+    Each line of `text` holds one list, encoded as a JSON object. Invalid lines are skipped.
+    """
     hosts: dict[str, dict[str, Any]] = {}
     for line in text.splitlines():
         entries = library(line).get("hosts", [])

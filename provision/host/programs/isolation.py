@@ -23,7 +23,8 @@ def for_programs(inventory: Inventory, host: Host) -> list[str]:
 def for_commands(inventory: Inventory, host: Host) -> list[str]:
     """Return the command prefix that isolates an ad hoc command on a local host.
 
-    It uses the controller's copy of the script, because the host's may be outdated.
+    The prefix runs the controller's copy of the isolation script, because the host's copy may be
+    outdated.
     """
     if not capabilities(inventory).has_namespace:
         return []
@@ -40,5 +41,8 @@ def _settings(inventory: Inventory, host: Host) -> list[str]:
 
 
 def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
-    """Return True if the host's settings mention `folder`, in which case it must stay visible."""
+    """Return True if the host's settings mention `folder`.
+
+    Such a directory must not be hidden from the host's programs when they are isolated.
+    """
     return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))

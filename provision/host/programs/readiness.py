@@ -51,11 +51,13 @@ def wait(
     every: bool = False,
     steady: bool = False,
 ) -> tuple[Reasons, dict[str, Exception]]:
-    """Wait until all programs on `hosts` are ready, one is broken, or the timeout expires.
+    """Wait for the programs on `hosts` to become ready.
 
-    Return two dicts: why each remaining program is not ready, and the error for each unreachable
-    host. If a program exited or timed out, the reason includes the tail of its log. If `steady` is
-    set, programs must also stay up for a second, which catches programs that daemonize.
+    Stop waiting if a program turns out to be broken or the timeout expires. If `steady` is set,
+    each program must also stay up for a second. This detects programs that daemonize.
+
+    Return two dicts. The first gives a reason for each program that is not ready, including the
+    tail of its log if it exited or timed out. The second gives the error for each unreachable host.
     """
     inventory, deadline = cluster.inventory, time.monotonic() + seconds
     waiting, watch = list(hosts), Watch([p.name for p in inventory.programs], time.monotonic())
@@ -93,9 +95,9 @@ def wait(
 
 
 class Watch:
-    """Tracks polling results to tell broken programs from programs waiting for a peer.
+    """Decides whether a program that is not ready is broken or just waiting for a peer.
 
-    `ends` maps each (host, program) pair to its exit times.
+    `ends` maps each (host, program) pair to the times at which the program exited.
     """
 
     def __init__(self, programs: Iterable[str], now: float) -> None:

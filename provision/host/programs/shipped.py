@@ -108,7 +108,7 @@ def _add(tar: tarfile.TarFile, path: Path, folder: Path) -> None:
 def _content(path: Path, folder: Path) -> bytes:
     """Read a file, raising PreconditionError if it resolves to a path outside `folder`.
 
-    Otherwise, a user could plant a symlink to a file that only root can read.
+    Without this check, a user could plant a symlink to obtain a file that only root can read.
     """
     with path.open("rb") as file:
         real = os.path.realpath(f"/proc/self/fd/{file.fileno()}" if is_linux() else path)

@@ -99,9 +99,10 @@ class _Scripts:
         return self._file(self._run(self.words["command"], f"{shlex.join(words)} || exit 1"))
 
     def check(self) -> bytes:
-        """Return a script for root that runs the readiness check as the program's user.
+        """Return a script that runs the program's readiness check.
 
-        The check is isolated in the same way as the program.
+        The script must be started as root. It runs the check as the program's user, with the same
+        isolation as the program.
         """
         seen = shlex.join(isolation.for_programs(self._inventory, self._host))
         script = shlex.quote(self._run(self.words["ready"]))

@@ -1,8 +1,8 @@
-"""Start supervisord if it is down, and restart only the programs whose files have changed.
+"""Start supervisord if it is down, and restart the programs whose files have changed.
 
-Each file lists the programs that read it in `notify`. The runner records those names in
-run/pending/ before changing the file, and clears each one after the restart. If a run is
-interrupted in between, the next run performs the remaining restarts.
+Each file's `notify` field lists the programs that read the file. Provisioning records their names
+in run/pending/ before changing the file, and clears each name once that program has restarted. If a
+run is interrupted in between, the next run performs the remaining restarts.
 """
 
 from __future__ import annotations
@@ -118,9 +118,10 @@ def supervised(
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
-    """Heal faults whose timer has died, and faults that keep a program stopped.
+    """Heal faults whose expiry timer has died, and faults that keep a program stopped.
 
-    Starting a program normally heals the second kind, but starting supervisord itself does not.
+    A fault that keeps a program stopped is normally healed when that program is started
+    individually. This does not happen when supervisord itself starts, so the fault is healed here.
     """
     ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
     if not ids:

@@ -25,7 +25,7 @@ class Member:
         self._others = [name for name in names if name != self.name]
 
     def missing(self) -> str:
-        """Explain why the node is not a voting member, or return an empty string if it is."""
+        """Return the reason why this node cannot vote, or "" if it is a voting member."""
         try:
             return self._state()[1]
         except (redis.RedisError, OSError) as error:
@@ -42,9 +42,11 @@ class Member:
     def next_step(self) -> str:
         """Take the next step toward becoming a voting member.
 
-        Return a status message, or an empty string once the node can vote. The first node only
-        creates a cluster if all nodes are reachable and none already belongs to one. Otherwise, a
-        node that had lost its disk could create a second cluster.
+        Return a status message, or an empty string once the node can vote.
+
+        The first node creates the cluster, but only after it has reached every node and confirmed
+        that no cluster exists yet. Without this check, it could create a second cluster after
+        losing its disk.
         """
         try:
             return self._next_step()
@@ -69,7 +71,11 @@ class Member:
         return f"{self.name} has created the cluster and is about to become its leader"
 
     def _join(self) -> str:
-        """Join the cluster, first removing any stale membership left over from a lost disk."""
+        """Join the Raft cluster.
+
+        A node that has lost its disk may still be listed as a member, so any old entry for this
+        node is removed first.
+        """
         nodes = self.cluster.nodes
         nodes.find_leader(0)
         if (former := nodes.member_id(self.name, nodes.leader.info("raft"))) is not None:

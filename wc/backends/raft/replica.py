@@ -52,7 +52,10 @@ class RaftRedis(GuardedRedis):
 
     @property
     def unguarded(self) -> NodeClient:  # type: ignore[override]
-        """A direct client for the leader, for code that is already running inside the guard."""
+        """A client for the leader that bypasses the circuit breaker and error handling.
+
+        Use it only inside a call that already has this protection.
+        """
         return self.nodes.leader
 
     def execute_command(self, *args: Any, **options: Any) -> Any:

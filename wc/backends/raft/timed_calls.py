@@ -15,10 +15,10 @@ CALLS = ("FCALL", "FCALL_RO")
 
 
 def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Any]:
-    """Rewrite a function call for Raft, leaving other commands unchanged.
+    """Rewrite a Redis function call for Raft, leaving other commands unchanged.
 
-    The current time becomes the first argument, and each queue's entry hash is appended to the
-    keys.
+    The current time is inserted as the first argument. Under Raft, each queue stores its entries in
+    a separate Redis hash, so those hashes are added to the call's keys.
     """
     if command[0] not in CALLS:
         return command

@@ -1,8 +1,8 @@
 """A Redis client that wraps every round trip in a guard function.
 
-The guard decides whether to send a call and translates its errors (see replica.py). Each command or
-pipeline is normally guarded separately. Use ``guarded`` for a sequence of round trips that the
-guard must not block halfway through.
+The guard decides whether to send a call, and translates any errors (see replica.py). It normally
+checks each command or pipeline separately. Use ``guarded`` to check a sequence of round trips just
+once, so that the sequence cannot be blocked halfway through.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
 class Packer(HiredisRespSerializer):
     """A faster version of redis-py's command serializer.
 
-    Commands can have up to 500 arguments, so they are only inspected if hiredis rejects one. A
-    large final argument, such as a delta or a base, is sent without being copied.
+    A command can have up to 500 arguments, and checking each one is slow. They are therefore passed
+    straight to hiredis, and checked only if that fails. A large final argument, such as packed word
+    counts, is sent without being copied.
     """
 
     def pack(self, *args: Any) -> list[Any]:
@@ -69,7 +70,10 @@ class GuardedRedis(redis.Redis):
         self.unguarded = redis.Redis(connection_pool=pool)
 
     def guarded(self, work: Callable[[redis.Redis], T]) -> T:
-        """Run ``work`` as a single guarded operation, passing it an unguarded client."""
+        """Run all of ``work`` through the guard function once, rather than once per command.
+
+        ``work`` receives a client that bypasses the guard.
+        """
         return self.guard(lambda: work(self.unguarded))  # type: ignore[no-any-return]
 
     def execute_command(self, *args: Any, **options: Any) -> Any:

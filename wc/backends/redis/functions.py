@@ -79,5 +79,8 @@ def is_missing(error: Exception) -> bool:
 
 
 def _field(flat: Any, name: bytes) -> Any:
-    """Look up a field in a FUNCTION LIST reply, a flat list of names and values in RESP2."""
+    """Look up a field in a FUNCTION LIST reply.
+
+    In the RESP2 protocol, the reply is a flat list of alternating names and values.
+    """
     return flat[flat.index(name) + 1]

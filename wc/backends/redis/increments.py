@@ -1,4 +1,7 @@
-"""Commit by incrementing the published sorted set instead of storing deltas (docs/labs.md)."""
+"""Commit splits by adding their counts directly to the published totals.
+
+The counts of individual splits are not stored. See docs/labs.md.
+"""
 
 from __future__ import annotations
 

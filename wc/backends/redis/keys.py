@@ -30,7 +30,11 @@ def entries_of(tasks: str) -> str:
 
 
 class JobKeys:
-    """The Redis keys for one job. Job-wide keys are attributes and per-origin keys are methods."""
+    """The Redis key names for one job.
+
+    Keys for the whole job are attributes. Keys for one host's splits are returned by methods that
+    take that host as ``origin``.
+    """
 
     def __init__(self, job: str) -> None:
         self._tag = "{" + job + "}"
@@ -89,7 +93,10 @@ class JobKeys:
         return self._key("base", origin)
 
     def results(self, origin: str) -> list[str]:
-        """Return the keys of an origin's results, in the order of RESULTS in lua/schema.lua."""
+        """Return the keys that hold the results for the splits assigned to host ``origin``.
+
+        Their order matches RESULTS in lua/schema.lua.
+        """
         return [
             self.applied(origin),
             self.retracted(origin),
@@ -123,5 +130,8 @@ class JobKeys:
         return self._key("publishing", publisher)
 
     def staged(self, origin: str) -> str:
-        """Return the key of a new base, used only inside the transaction that installs it."""
+        """Return the temporary key for uploading a host's compacted counts.
+
+        The key is used only inside the transaction that installs those counts.
+        """
         return self._key("staged", origin)

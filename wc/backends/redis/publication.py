@@ -38,7 +38,11 @@ def publish(
     limit: int = 0,
     distinct: int | None = None,
 ) -> Extent:
-    """Implement ResultStore.publish as one guarded operation, so it is never blocked midway."""
+    """Implement ResultStore.publish.
+
+    The circuit breaker is checked only at the start, so it cannot stop the operation halfway
+    through.
+    """
     words = min(limit, len(tally)) if limit else len(tally)
     extent = Extent(words, len(tally) if distinct is None else distinct, limit)
     client.guarded(lambda bare: _publish(bare, keys, publisher, tally, state, extent))

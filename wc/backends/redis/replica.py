@@ -153,8 +153,8 @@ class Replica:
     def version(self) -> tuple[Any, ...]:
         """Return a token that changes whenever the replica is written to.
 
-        The token also changes once a minute, because a write could otherwise go unnoticed if Redis
-        saves twice within a second.
+        The token is derived from Redis's save statistics, which can hide a write if Redis saves
+        twice within a second. As a safeguard, the token also changes once a minute.
         """
         info = self.server()
         fields = ("run_id", "rdb_saves", "rdb_last_save_time", "rdb_changes_since_last_save")
@@ -179,7 +179,7 @@ class Replica:
             time.sleep(POLL_SECONDS)
 
     def available(self) -> bool:
-        """Return True while the breaker is closed."""
+        """Return True unless the circuit breaker is blocking calls to this replica."""
         return self._breaker.closed
 
     def unavailable_seconds(self) -> float:
@@ -192,7 +192,7 @@ class Replica:
         return self._breaker.reason or (self._refusal if recent else "")
 
     def mark_slow(self) -> None:
-        """Open the breaker because the replica is responding too slowly."""
+        """Trip the circuit breaker because the replica is responding too slowly."""
         self._breaker.failed("responding too slowly")
 
     def round_trip_seconds(self) -> float:

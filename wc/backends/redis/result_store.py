@@ -38,10 +38,10 @@ class ResultStore:
         self.keys = JobKeys(job)
 
     def commit(self, origin: str, commits: Iterable[Commit], *, settle: bool) -> list[bool]:
-        """Commit counted splits, returning True for each new split and False for each duplicate.
+        """Commit counted splits. Return True for each new split and False for each duplicate.
 
-        Set ``settle`` on the replica that holds their queue to release their leases in the same
-        step.
+        Pass ``settle=True`` if the splits were claimed from this replica's queue. Their leases are
+        then released as part of the commit.
         """
         *contents, call = self._commit_commands(origin, commits, settle)
         if contents:
@@ -74,9 +74,10 @@ class ResultStore:
     def commit_increments(
         self, origin: str, commits: Iterable[Commit], *, settle: bool
     ) -> list[bool]:
-        """Like ``commit``, but add each new split's counts directly to the sorted set.
+        """Like ``commit``, but add each new split's counts directly to the published totals.
 
-        This makes one atomic call per split and stores an empty delta in place of the counts.
+        This makes one atomic call per split. An empty placeholder is stored instead of the split's
+        own counts.
         """
         return increments.commit(self._redis, self.keys, origin, commits, settle=settle)
 
@@ -89,14 +90,20 @@ class ResultStore:
         increments.add(self._redis, self.keys, counts)
 
     def apply(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> list[bool]:
-        """Apply (seq, delta) pairs from another replica, returning whether each one was new."""
+        """Store splits copied from another replica, and return whether each one was new.
+
+        ``deltas`` contains (sequence number, packed counts) pairs.
+        """
         return [bool(new) for new in self._call("wc_apply", origin, deltas)]
 
     def retract(self, origin: str, marks: Iterable[tuple[int, bytes]]) -> list[int]:
-        """Retract dots, given as (seq, delta) pairs.
+        """Subtract splits from the job's result.
 
-        The delta may be empty unless the base covers the dot. For each dot, return 1 if it was
-        retracted, 0 if it had already been retracted, or -1 if a required delta was missing.
+        ``marks`` contains (sequence number, packed counts) pairs. The counts are required only for
+        splits that have been compacted, and may otherwise be empty.
+
+        For each split, return 1 if this call retracted it, 0 if it was already retracted, or -1 if
+        its counts were required but missing.
         """
         return self._call("wc_retract", origin, marks)
 
@@ -109,12 +116,15 @@ class ResultStore:
         digest: str,
         contained: Iterable[tuple[int, bytes]] = (),
     ) -> bool:
-        """Install a new base for an origin. Return False if the current one is up to date.
+        """Replace the compacted counts for the splits assigned to host ``origin``.
 
-        ``base`` is the sum of dots 1..``through``, minus the dots in the ``excluded`` bitmap.
-        ``digest`` covers the whole range. ``contained`` provides (seq, delta) pairs for dots that
-        this replica has retracted but the new base still includes. Raises Rejected with the code
-        BEHIND if one of these deltas is neither provided nor stored on the replica.
+        ``base`` holds the combined counts of splits 1 to ``through``, except for the splits in the
+        ``excluded`` bitmap. ``digest`` covers that whole range. Return False if the replica's
+        compacted counts are already up to date.
+
+        ``base`` may include splits that this replica has retracted. Pass them in ``contained`` as
+        (sequence number, packed counts) pairs, so that they can be subtracted. Raises Rejected with
+        the code BEHIND if such a split's counts are neither provided nor stored on the replica.
         """
         staged = self.keys.staged(origin)
         names = [*self.keys.results(origin), staged]
@@ -134,29 +144,33 @@ class ResultStore:
             raise
 
     def digest(self, origin: str) -> tuple[DotSets, str]:
-        """Read an origin's dot sets and their digest in a single transaction."""
+        """Read the state of a host's splits, and their digest, in a single transaction."""
         dots, (digest,) = self._read_dots(origin, ("HGET", self.keys.digest, origin))
         return dots, digest.decode() if digest else NO_DIGEST
 
     def archived(self, origin: str) -> tuple[int, str]:
-        """Return the last dot that this host has archived, and the digest up to that dot.
+        """Return (n, digest), where splits 1 to n from ``origin`` are archived on this host.
 
-        The host no longer needs the deltas up to this point. The result comes from
-        ``note_archived`` or from the base, whichever covers more dots.
+        The digest covers the same splits, and this host no longer needs their individual counts. n
+        is the position recorded by ``note_archived`` or the last compacted split, whichever is
+        higher.
         """
         notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
         return max(map(_through, notes))
 
     def note_archived(self, origin: str, through: int, digest: str) -> None:
-        """Record that this replica's host has archived dots 1..``through``, with this digest."""
+        """Record that this replica's host has archived splits 1 to ``through``.
+
+        ``digest`` is the digest of those splits.
+        """
         self._redis.hset(self.keys.archived, origin, f"{through} {digest}")
 
     def forget_archived(self, origin: str) -> None:
-        """Reset the archive position so that all uncompacted deltas are archived again."""
+        """Forget which splits were archived, so that all uncompacted splits are archived again."""
         self._redis.hdel(self.keys.archived, origin)
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
-        """Return the checksum of each dot's delta, or b"" if it is missing or compacted."""
+        """Return the checksum of each split's counts, or b"" for a missing or compacted split."""
         key, checksums = self.keys.deltas(origin), []
         for start in range(0, len(seqs), CHECKSUMS):
             batch = seqs[start : start + CHECKSUMS]
@@ -164,17 +178,17 @@ class ResultStore:
         return checksums
 
     def unapply(self, origin: str, seqs: Sequence[int]) -> int:
-        """Remove disputed dots so that they are recounted, and return how many were removed.
+        """Remove splits that the replicas disagree on, so that they are counted again.
 
-        Dots that have been compacted into the base cannot be removed.
+        Return the number of splits removed. Splits that have been compacted cannot be removed.
         """
         names = [*self.keys.results(origin), self.keys.stats]
         return int(self._redis.fcall("wc_forget", len(names), *names, origin, *seqs))
 
     def recheck(self, origin: str) -> int:
-        """Remove dots whose counts have been lost and recompute the digest.
+        """Remove splits whose counts have been lost, and recompute the digest.
 
-        Return the number of dots removed.
+        Return the number of splits removed.
         """
         names = self.keys.results(origin)
         return int(self._redis.fcall("wc_recheck", len(names), *names, origin))
@@ -182,9 +196,11 @@ class ResultStore:
     def discard(
         self, origin: str, deltas: Sequence[int], negatives: Sequence[int], *, base: bool
     ) -> None:
-        """Delete the given deltas and negatives, and optionally the base.
+        """Delete corrupt counts from the replica. Call ``recheck`` afterwards.
 
-        Use this to remove corrupt data, and call ``recheck`` afterwards.
+        ``deltas`` lists the splits whose individual counts should be deleted. ``negatives`` does
+        the same for retracted splits whose counts are kept for subtraction. If ``base`` is true,
+        the compacted counts are deleted too.
         """
         pipe = self._redis.pipeline(transaction=True)
         if deltas:
@@ -196,11 +212,14 @@ class ResultStore:
         pipe.execute()
 
     def delta_seqs(self, origin: str) -> list[int]:
-        """List the seqs of all stored deltas in order, including any that the base covers."""
+        """Return the sorted sequence numbers of the splits whose individual counts are stored.
+
+        The list can include splits that have already been compacted.
+        """
         return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
 
     def trim(self, origin: str, seqs: Sequence[int]) -> None:
-        """Delete the given deltas if they have been compacted into the base."""
+        """Delete the individual counts of each given split that has already been compacted."""
         names = self.keys.results(origin)
         for start in range(0, len(seqs), TRIM_DOTS):
             batch = seqs[start : start + TRIM_DOTS]
@@ -214,22 +233,24 @@ class ResultStore:
         return [int(result) for result in self._redis.fcall(function, len(names), *names, *args)]
 
     def seal(self, origin: str, revision: int, total: int, retracted: int) -> None:
-        """Mark a revision of the origin's manifest as complete.
+        """Mark a revision of a host's input file list as complete.
 
-        ``total`` is the number of splits, including the ``retracted`` ones. Raises Rejected if the
-        revision was already sealed with a different total.
+        ``total`` is the number of splits, and ``retracted`` is how many of them have been
+        retracted. Raises Rejected if the revision was already marked complete with a different
+        total.
         """
         args = [origin, revision, total, retracted]
         self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
 
     def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
-        """Store a copy of the origin's manifest, unless the stored copy is at least as new."""
+        """Store a copy of a host's input file list, unless the stored copy is at least as new."""
         self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
 
     def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
-        """Record splits that failed on another replica, unless they are already settled here.
+        """Record splits that failed on another replica.
 
-        ``dead`` maps sequence numbers to errors.
+        ``dead`` maps sequence numbers to errors. A split is skipped if this replica already has an
+        outcome for it.
         """
         keys = self.keys
         args: list[Any] = [origin]
@@ -239,9 +260,11 @@ class ResultStore:
         self._redis.fcall("wc_bury", len(names), *names, *args)
 
     def retry_dead(self, origin: str, attempt: int) -> int:
-        """Clear an origin's failed splits from earlier attempts, and return how many there were.
+        """Clear the failures recorded before ``attempt``, so that the splits can be retried.
 
-        Late reports of those failures are ignored. See JobStatus for the current attempt number.
+        This affects only the splits assigned to host ``origin``. Return the number of failures
+        cleared. If one of those failures is reported again later, it is ignored. See JobStatus for
+        the current attempt number.
         """
         names = [self.keys.manifest, self.keys.dead, self.keys.errors]
         return int(self._redis.fcall("wc_revive", len(names), *names, origin, attempt))
@@ -289,19 +312,20 @@ class ResultStore:
         return "wc_status", len(names), *names, *origins
 
     def dot_sets(self, origin: str) -> DotSets:
-        """Return which of the origin's dots are applied, retracted and compacted here."""
+        """Return the sets of applied, retracted and compacted splits for host ``origin``."""
         return self._read_dots(origin)[0]
 
     def base(self, origin: str) -> tuple[DotSets, bytes | None]:
-        """Return an origin's dot sets and its packed base.
+        """Return the state of a host's splits, and the combined counts of its compacted splits.
 
-        They are read in one transaction, so the dot sets describe exactly what the base contains.
+        Both are read in one transaction, so the state shows exactly which splits the counts
+        include.
         """
         dots, base = self._read_dots(origin, ("GET", self.keys.base(origin)))
         return dots, base[0]
 
     def base_part(self, origin: str, start: int, end: int) -> bytes:
-        """Read the slice ``[start:end]`` of an origin's base."""
+        """Read the bytes ``[start:end]`` of the compacted counts for host ``origin``."""
         # GETRANGE's end index is inclusive, and -1 means the end of the value.
         return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
 
@@ -318,7 +342,7 @@ class ResultStore:
         return dots, values
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
-        """Return an (is applied, is retracted) pair for each dot."""
+        """Return a pair of booleans, (applied, retracted), for each split."""
         # Splits claimed together are adjacent, so only a small part of each bitmap is needed.
         first, last = min(seqs) // 8, max(seqs) // 8
         pipe = self._redis.pipeline(transaction=False)
@@ -330,20 +354,23 @@ class ResultStore:
         return list(zip(applied, retracted, strict=True))
 
     def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each dot's delta, or None if it is missing or has been compacted."""
+        """Return each split's packed counts, or None for a missing or compacted split."""
         return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
 
     def stored_deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Like ``deltas``, but without decompressing them."""
+        """Like ``deltas``, but return the counts as stored, without decompressing them."""
         return self._hmget(self.keys.deltas(origin), seqs)
 
     def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each retracted dot's delta, or None if the base does not include the dot."""
+        """Return the counts to subtract from the compacted totals for each retracted split.
+
+        An entry is None if those totals do not include the split.
+        """
         found = self._hmget(self.keys.negatives(origin), seqs)
         return [stored and compressed.expand(stored) for stored in found]
 
     def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return each dot's delta from ``negatives``, falling back to ``deltas``."""
+        """Return each split's packed counts, trying ``negatives`` first and then ``deltas``."""
         pairs = zip(self.negatives(origin, seqs), self.deltas(origin, seqs), strict=True)
         return [inside if inside is not None else outside for inside, outside in pairs]
 
@@ -351,18 +378,21 @@ class ResultStore:
         return list(self._redis.hmget(key, seqs)) if seqs else []
 
     def base_bytes(self, origin: str) -> int:
-        """Return the size of the origin's base, in bytes."""
+        """Return the size in bytes of the compacted counts for host ``origin``."""
         return int(self._redis.strlen(self.keys.base(origin)))
 
     def delta_bytes(self, origins: Sequence[str]) -> dict[str, int]:
-        """Estimate how many bytes each origin's uncompacted deltas use."""
+        """Estimate the memory used by each host's uncompacted splits, in bytes."""
         pipe = self._redis.pipeline(transaction=False)
         for origin in origins:
             pipe.memory_usage(self.keys.deltas(origin), samples=SAMPLES)
         return {origin: size or 0 for origin, size in zip(origins, pipe.execute(), strict=True)}
 
     def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
-        """Return the origin's manifest as (revision, packed data), or None if not stored here."""
+        """Return a host's input file list as (revision, packed data).
+
+        Return None if this replica has no copy of the list.
+        """
         packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
         return None if packed is None else (int(revision), packed)
 
@@ -378,19 +408,19 @@ class ResultStore:
     def publish(
         self, publisher: str, tally: Tally, state: str, limit: int = 0, distinct: int | None = None
     ) -> Extent:
-        """Atomically replace the published set with the tally's most frequent words.
+        """Atomically replace the published counts with the most frequent words in ``tally``.
 
         ``limit`` is the number of words to publish, or 0 for all of them. ``state`` is the digest
-        of the dots in the tally, and is stored along with the extent. ``publisher`` identifies the
-        caller. If the tally has already been truncated, pass the original number of words as
-        ``distinct``.
+        of the splits that the tally includes. It is stored along with the number of words
+        published. ``publisher`` identifies the caller. If the tally has already been truncated,
+        pass the original number of words as ``distinct``.
         """
         return publication.publish(self._redis, self.keys, publisher, tally, state, limit, distinct)
 
     def note_published(self, state: str) -> Extent:
-        """Mark the sorted set as complete for the digest ``state``.
+        """Record that the published counts include all splits covered by the digest ``state``.
 
-        This is for jobs whose commits update the sorted set directly.
+        This is for jobs whose commits update the published counts directly.
         """
         return publication.note(self._redis, self.keys, state)
 
@@ -402,9 +432,10 @@ class ResultStore:
         return self.published_counts([])[0]
 
     def published_counts(self, words: Sequence[str]) -> tuple[Extent | None, list[int | None]]:
-        """Read the extent and each word's published count in a single transaction.
+        """Return how much of the result is published, and the published count of each word.
 
-        The count is None for words that are not in the published set.
+        Both are read in a single transaction. The count is None for a word that has not been
+        published.
         """
         return publication.counts(self._redis, self.keys, words)
 
@@ -413,7 +444,10 @@ class ResultStore:
         return bool(self._redis.exists(self.keys.publishing(publisher)))
 
     def published_top(self, limit: int) -> list[tuple[str, int]]:
-        """Return the top ``limit`` published words in descending order, or all if it is 0."""
+        """Return the ``limit`` most frequent published words, highest count first.
+
+        If ``limit`` is 0, return all published words.
+        """
         rows = self._redis.zrevrange(self.keys.counts, 0, limit - 1, withscores=True)
         return [(word.decode(), int(count)) for word, count in rows]
 
@@ -422,23 +456,23 @@ class ResultStore:
         return publication.read(self._redis, self.keys)
 
     def offer_sum(self, state: str, packed: bytes, distinct: int) -> None:
-        """Make a packed sum available to the other drivers.
+        """Share the job's total word counts with the other drivers.
 
-        ``state`` is the digest of the dots in the sum. The sum may be limited to the most frequent
-        words, so ``distinct`` gives the full number. The offer expires after a minute, even if this
-        driver dies.
+        ``state`` is the digest of the splits that were added up. ``packed`` may hold only the most
+        frequent words, so ``distinct`` gives the number of distinct words in the full result. The
+        shared counts expire after a minute, even if this driver dies.
         """
         sum_offer.write(self._redis, self.keys.sum, state, packed, distinct)
 
     def offered_sum(self, state: str) -> tuple[bytes, int] | None:
-        """Return the shared sum and its number of distinct words.
+        """Return the word counts shared by ``offer_sum``, and the number of distinct words.
 
-        Return None unless a sum was offered for exactly this ``state``.
+        Return None if no counts were shared, or if their digest does not match ``state``.
         """
         return sum_offer.read(self._redis, self.keys.sum, state)
 
     def note_summing(self) -> None:
-        """Send a heartbeat to show that this host's driver is still computing the sum."""
+        """Send a heartbeat to show that this host's driver is still adding up the counts."""
         sum_offer.beat(self._redis, self.keys.sum)
 
     def summing_beats(self) -> int:
@@ -446,7 +480,10 @@ class ResultStore:
         return int(self._redis.hget(self.keys.sum, "beats") or 0)
 
     def withdraw_sum(self) -> None:
-        """Expire the shared sum in one second, giving current readers time to finish."""
+        """Make the counts shared by ``offer_sum`` expire in one second.
+
+        The delay gives current readers time to finish.
+        """
         sum_offer.withdraw(self._redis, self.keys.sum)
 
 

@@ -19,7 +19,10 @@ _UNITS = {"k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb":
 
 
 def changed_settings(client: redis.Redis, path: Path) -> dict[str, str]:
-    """Return the redis.conf value of each setting that differs on the running server."""
+    """Find the settings that differ between the running server and redis.conf.
+
+    Return a dict that maps each setting's name to its value in the file.
+    """
     lines = [shlex.split(line, comments=True) for line in path.read_text().splitlines()]
     wanted = {name: " ".join(values) for name, *values in filter(None, lines)}
     if "dir" in wanted:  # Redis reports this path with symlinks resolved
@@ -80,8 +83,8 @@ def _bytes(value: str) -> str:
 def _words(answer: Any) -> Any:
     """Normalize an ACL GETUSER reply for comparison.
 
-    Ignore the order of the rules, which is arbitrary, and the default sanitize-payload flag, which
-    is only shown for some users.
+    The order of the rules is ignored, because it is arbitrary. The default `sanitize-payload` flag
+    is ignored too, because Redis shows it only for some users.
     """
     if isinstance(answer, list):
         return [_words(each) for each in answer if each != b"sanitize-payload"]

@@ -2,10 +2,12 @@
 
 Usage: `python -m wc.backends.redis.start DIRECTORY COMMAND...`
 
-A power cut can leave zeros at the end of the append-only file if its new size reached the disk
-before its contents. Redis refuses to load such a file, although it accepts a truncated final
-command. Redis also never removes the temporary file from an interrupted save, which can be as large
-as a checkpoint.
+A power cut can leave zeros at the end of the append-only file, because the file's new size may
+reach the disk before its contents do. Redis tolerates a truncated final command but not these
+zeros, so they are stripped.
+
+Temporary files from interrupted saves are also removed. Redis never deletes them, and each can be
+as large as a checkpoint.
 """
 
 from __future__ import annotations
@@ -33,7 +35,10 @@ def repair_files(folder: Path) -> None:
 
 
 def _strip_trailing_zeros(path: Path) -> None:
-    """Strip trailing zeros from a file. This is safe because every command ends in a newline."""
+    """Strip trailing zero bytes from a Redis append-only file.
+
+    This cannot damage a complete command, because every command ends in a newline.
+    """
     with path.open("rb") as file:
         size = end = begin = file.seek(0, os.SEEK_END)
         while end and end == begin:

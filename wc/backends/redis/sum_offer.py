@@ -1,4 +1,7 @@
-"""Share the sum leader's totals with the other drivers, as chunks in an expiring hash."""
+"""Let the driver that adds up a job's counts share the totals with the other drivers.
+
+The totals are stored in chunks, in a Redis hash that expires automatically.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,10 @@ def withdraw(client: Any, key: str) -> None:
 
 
 def _offered(client: Any, key: str, state: str) -> tuple[int, int] | None:
-    """Return the number of chunks and distinct words, or None if no offer matches ``state``."""
+    """Return the number of chunks and the number of distinct words in the shared totals.
+
+    Return None if no totals have been shared for the digest ``state``.
+    """
     offered, *numbers = client.hmget(key, "state", "pieces", "distinct")
     # Ignore offers from older versions, which do not include the number of words.
     if offered != state.encode() or None in numbers:

@@ -1,4 +1,4 @@
-"""Work queues in Redis, with one stream and consumer group per origin.
+"""Work queues in Redis. Each host's splits have their own stream and consumer group.
 
 Most methods are typed wrappers around the functions in lua/.
 """
@@ -21,7 +21,10 @@ STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS = 1.5, 1.0, 2.0
 
 
 class WorkQueue:
-    """A job's split queues on one replica, for its own host and any origins it has adopted.
+    """The queues that hold a job's splits on one replica.
+
+    There is one queue for the replica's own host, and one for each host whose work it has taken
+    over.
 
     A worker that claims a split gets a lease, which it must keep renewing. If the lease expires,
     another worker takes over the split.
@@ -35,9 +38,10 @@ class WorkQueue:
     # The driver's side.
 
     def enqueue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
-        """Enqueue (seq, split) pairs and return how many were added.
+        """Enqueue (sequence number, split) pairs and return how many were added.
 
-        The pairs must be in ascending order. Splits at or below the high-water mark are skipped.
+        The pairs must be in ascending order. A split is added only if its number is higher than any
+        enqueued before.
         """
         args: list[Any] = [origin]
         for seq, split in splits:
@@ -78,8 +82,8 @@ class WorkQueue:
     def requeue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
         """Requeue lost splits and return how many were added.
 
-        Splits that are already settled or queued are skipped. This also makes every unleased entry
-        in the queue claimable.
+        Splits that are already committed, retracted or queued are skipped. Afterward, workers can
+        claim any entry in the queue that is not leased.
         """
         args: list[Any] = []
         for seq, split in splits:
@@ -89,17 +93,17 @@ class WorkQueue:
         return int(self._redis.fcall("wc_requeue", len(names), *names, *args))
 
     def backlog(self, origin: str) -> int:
-        """Return the number of splits that are enqueued and not settled."""
+        """Return the number of queued splits, including those that are being counted."""
         return int(self._redis.xlen(self.keys.tasks(origin)))
 
     def high(self, origin: str) -> int:
-        """Return the highest seq that was enqueued here."""
+        """Return the highest sequence number enqueued on this replica for host ``origin``."""
         return int(self._redis.hget(self.keys.manifest, f"{origin}/high") or 0)
 
     # The workers' side.
 
     def claim(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
-        """Lease up to ``limit`` unclaimed splits from a single origin."""
+        """Lease up to ``limit`` unclaimed splits, all from the same host's queue."""
         keys = self.keys
         names = [name for o in origins for name in (keys.tasks(o), keys.started(o))]
         reply = self._redis.fcall("wc_claim", len(names), *names, consumer, limit, *origins)
@@ -113,11 +117,11 @@ class WorkQueue:
     def takeover(
         self, consumer: str, lease_ms: int, limit: int, max_deliveries: int, origins: Sequence[str]
     ) -> list[Claim]:
-        """Take over up to ``limit`` expired leases from a single origin.
+        """Take over up to ``limit`` expired leases, all from the same host's queue.
 
-        A lease expires if it is not renewed for ``lease_ms``. A split that has already been
-        delivered ``max_deliveries`` times is dequeued instead, and marked as dead unless it is
-        settled here.
+        A lease expires if it is not renewed for ``lease_ms``. If a split has already been delivered
+        ``max_deliveries`` times, it is removed from the queue instead. It is also marked as failed,
+        unless it has been committed or retracted on this replica.
         """
         keys = self.keys
         names = [keys.dead, keys.errors, keys.stats]
@@ -128,9 +132,10 @@ class WorkQueue:
         return [self._claim(row, int(row[4])) for row in reply]
 
     def speculate(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
-        """Claim speculative copies of up to ``limit`` slow splits from a single origin.
+        """Claim up to ``limit`` slow splits for a second, speculative attempt.
 
-        The workers that are already counting them keep their leases.
+        The splits all come from the same host's queue. The workers that are already counting them
+        keep their leases.
         """
         keys = self.keys
         names = [keys.pace, keys.stats]
@@ -164,11 +169,13 @@ class WorkQueue:
     ) -> bool:
         """Record why a split failed, and return True if the failure is permanent.
 
-        A failure is permanent if ``final`` is set or the split has reached ``max_deliveries``.
-        Return False if the split will be retried or is already settled.
+        A failure is permanent if ``final`` is set or the split has been delivered
+        ``max_deliveries`` times. Return False if the split will be retried or already has an
+        outcome.
 
-        ``others`` lists hosts where the split might still succeed. They can claim it immediately,
-        and it is only marked as dead once they have all failed too.
+        ``others`` lists hosts where the split might still succeed. Those hosts can claim it
+        immediately, and the failure becomes permanent only after the split has failed on all of
+        them.
         """
         keys, origin = self.keys, claim.origin
         names = [keys.tasks(origin), keys.errors, keys.dead, keys.stats]

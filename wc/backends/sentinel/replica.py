@@ -23,7 +23,10 @@ from wc.core.config import Config
 
 
 class SentinelReplica(Replica):
-    """A logical replica made up of every host's server and named after the first host."""
+    """A single logical replica that consists of the Redis servers on all hosts.
+
+    It is named after the first host.
+    """
 
     #: The maximum delay between probes, in seconds. It is short to resume quickly after a failover.
     longest_pause = 0.5

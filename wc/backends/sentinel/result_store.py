@@ -1,9 +1,9 @@
-"""A ResultStore that only acknowledges a commit once it has reached a write quorum.
+"""A ResultStore that acknowledges a commit only after it reaches a write quorum.
 
-WAIT returns the number of replicas that have received the connection's last write. If the
-connection has not written anything, such as when it commits a duplicate, that number can include
-replicas that are missing the commit. Every commit therefore also writes the FENCE key, since a
-replica that has received this write must have all earlier ones.
+Redis's WAIT command returns the number of replicas that have received the connection's last write.
+A duplicate commit writes nothing, so WAIT could count replicas that never received the original
+commit. To prevent this, every commit also writes to the FENCE key. Writes are replicated in order,
+so a replica that has received this write has also received all earlier ones.
 
 A commit that reaches too few replicas is rejected, and the worker can safely retry it.
 """

@@ -16,7 +16,10 @@ ANSWER_SECONDS = 1.0
 
 
 class Sentinels(Sentinel):
-    """A thread-safe Sentinel client. The base class reorders its Sentinel list without a lock."""
+    """A thread-safe Sentinel client.
+
+    The base class is not thread-safe, because it reorders its list of Sentinels without a lock.
+    """
 
     def __init__(self, addresses: tuple[ReplicaAddress, ...], user: str, password: str) -> None:
         connection_options = options(user, password, ANSWER_SECONDS)
@@ -42,7 +45,7 @@ class Sentinels(Sentinel):
 def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
     """Return the primary's address according to the most up-to-date Sentinel.
 
-    ``states`` contains SENTINEL MASTER replies. Return None if it is empty.
+    ``states`` contains the replies to SENTINEL MASTER. Return None if there are no replies.
     """
     if not states:
         return None

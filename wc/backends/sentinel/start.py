@@ -46,7 +46,10 @@ STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "kn
 
 
 def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) -> str:
-    """Return redis.conf for a replica of ``primary``, or for the primary itself if that is None."""
+    """Return the contents of redis.conf for a server that replicates from ``primary``.
+
+    If ``primary`` is None, the server is configured as the primary.
+    """
     text = f"{provisioned.rstrip()}\nmasterauth {secret}\n"
     return text if primary is None else f"{text}replicaof {primary.host} {primary.port}\n"
 
@@ -54,8 +57,9 @@ def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) ->
 def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> str:
     """Generate sentinel.conf, carrying over saved state from the previous file, ``before``.
 
-    State for servers that have left the cluster is dropped. All replicas are listed explicitly,
-    because Sentinel only discovers them every ten seconds and cannot fail over until it has.
+    State is dropped for servers that have left the cluster. All replicas are listed explicitly,
+    because Sentinel can only promote a replica that it knows about, and discovering one can take
+    ten seconds.
     """
     primary, learned = setup.servers[0], []
     servers = {f"{each.host} {each.port}": each for each in setup.servers}

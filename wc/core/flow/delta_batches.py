@@ -1,4 +1,4 @@
-"""Fetch deltas in adaptively sized batches to limit memory use."""
+"""Fetch per-split counts in batches, adjusting the batch size to limit memory use."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ Fetch = Callable[[list[int]], Sequence[bytes | None]]
 def batches(
     seqs: Sequence[int], fetch: Fetch, allowed: Callable[[], int] = lambda: BATCH_BYTES
 ) -> Iterator[list[tuple[int, bytes]]]:
-    """Fetch the deltas for ``seqs`` in order, and yield them in batches of (seq, delta).
+    """Fetch the given splits in order, and yield batches of (seq, packed counts) pairs.
 
-    The first batch contains a single delta. Later batches aim for BATCH_BYTES or ``allowed()``
-    bytes, whichever is smaller, based on the average delta size in the previous batch. Iteration
-    stops when ``allowed()`` returns 0. Missing deltas are skipped.
+    The first batch contains a single split. For later batches, the target size is BATCH_BYTES or
+    ``allowed()`` bytes, whichever is smaller. The number of splits that will fit is estimated from
+    the previous batch. Iteration stops when ``allowed()`` returns 0. Missing splits are skipped.
     """
     position, mean = 0, BATCH_BYTES
     while position < len(seqs) and (maximum := min(BATCH_BYTES, allowed())) > 0:

@@ -20,6 +20,7 @@ def interval(seconds: float, replicas: int) -> float:
 def pause(took: float, processes: int) -> float:
     """Return how long to sleep after a poll that lasted ``took`` seconds.
 
-    The aim is for only one of the ``processes`` to be polling at a time, on average.
+    ``processes`` is the number of processes that poll. The delay is chosen so that, on average,
+    only one of them is polling at a time.
     """
     return min(took * processes, SECONDS_EACH * processes, LONGEST_SECONDS)

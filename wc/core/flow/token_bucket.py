@@ -3,9 +3,9 @@
 The bucket refills at a constant rate, up to the burst size. Callers never block. If the bucket is
 empty, they postpone their work.
 
-A delta's size is not known until it has been fetched, so a caller may overdraw the bucket, which
-then stays empty until the debt is repaid. This maintains the average rate while still letting
-through deltas that are larger than the burst size.
+The size of a transfer is not known in advance, so a caller may overdraw the bucket. The bucket then
+stays empty until the debt is repaid. This maintains the average rate while still allowing transfers
+that are larger than the burst size.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
 """Take over the splits of unreachable hosts.
 
-When an origin's replica has not responded for ``after`` seconds, the first reachable origin adopts
-its splits. This requires shared input files and a copy of the origin's manifest. The copy normally
-comes from the local replica. If the origin has been unreachable from the start, it comes from the
-plan in the job directory.
+When a host's replica has not responded for ``after`` seconds, the first reachable host in the job
+adopts its splits. This requires shared input files and a copy of the missing host's manifest. The
+copy normally comes from the local replica. If the host has been unreachable from the start, the
+copy comes from the plan in the job directory.
 
-When the origin comes back, its dots are already settled. A split that both hosts enqueued has the
-same dot on each, so it is applied only once. In manual-repair jobs, the user must allow each
-adoption by running a command.
+When the host comes back, it does not have to repeat the adopted work. If both hosts enqueue a
+split, they use the same ID, so the split is applied only once. In jobs that use manual repair, the
+user must allow each adoption by running a command.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NOTICE_SECONDS = 5.0
 
 
 class Adoption:
-    """Manages an outbox for each origin that this driver has adopted."""
+    """Manages an outbox for each host whose splits this driver has taken over."""
 
     def __init__(
         self,
@@ -54,7 +54,10 @@ class Adoption:
         self.outboxes: dict[str, Outbox] = {}
 
     def stop_stream(self) -> None:
-        """Stop sending adopted splits until their manifest is truncated (StreamOutbox.finish)."""
+        """Pause sending other hosts' splits because the stream is ending.
+
+        Sending resumes once the final manifest is available (see StreamOutbox.finish).
+        """
         self._is_stopped = True
         for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
             self.outboxes.pop(origin).close()
@@ -64,10 +67,10 @@ class Adoption:
         return {r.name for r in self._replicas.all if r.unavailable_seconds() > self._after}
 
     def update(self, away: set[str]) -> set[str]:
-        """Adopt unreachable origins, and release any that have come back.
+        """Take over the splits of unreachable hosts, and hand them back when a host returns.
 
-        Returns the origins that cannot be adopted because their manifest is missing from the local
-        replica. Raises Unavailable.
+        Taking over requires a copy of the host's manifest on the local replica. Returns the hosts
+        for which that copy is missing. Raises Unavailable.
         """
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
         adopted = set(filter(self._is_allowed, adopted))
@@ -77,14 +80,22 @@ class Adoption:
         return {origin for origin in sorted(adopted) if not self._adopt(origin)}
 
     def _is_allowed(self, origin: str) -> bool:
-        """Return True if repair is automatic, or if the user requested it during this outage."""
+        """Return True if this driver may take over the splits of the host ``origin``.
+
+        This is always allowed if repair is automatic. Otherwise, the user must have requested it
+        during the current outage.
+        """
         if not self._spec.manual_repair:
             return True
         gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
         return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
     def _is_adopter(self) -> bool:
-        """Return True if files are shared and this host is the first reachable origin."""
+        """Return True if this host is responsible for the splits of unreachable hosts.
+
+        That role goes to the job's first reachable host in name order, provided that the input
+        files are shared.
+        """
         present = [o for o in self._spec.origins if self._replicas.by_name[o].available()]
         return self._spec.shared and self._own.name == min(present, default="")
 
@@ -115,7 +126,10 @@ class Adoption:
         return True
 
     def _manifest(self, origin: str, revision: int) -> Manifest | None:
-        """Return the origin's manifest if it is newer than ``revision``. Pass -1 to accept any."""
+        """Return a host's manifest if it is newer than ``revision``.
+
+        Pass -1 to accept any revision.
+        """
         copy = self._own.job(self._spec.name).manifest_copy(origin)
         if copy is not None:
             return manifest_file.unpack(copy[1]) if copy[0] > revision else None

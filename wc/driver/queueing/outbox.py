@@ -1,8 +1,8 @@
-"""A durable outbox that keeps enqueuing a manifest's splits until all of them are settled.
+"""A durable outbox that keeps enqueuing a manifest's splits until all are finished.
 
-Each driver has an outbox for its own splits. A driver that adopts another origin creates a second
-outbox, which sends the same dots to a queue on the local Redis server. Every step checks the
-replicas first, so it is safe to repeat or interrupt.
+Each driver has an outbox for its own splits. A driver that takes over from another host creates a
+second outbox. That outbox sends the other host's splits, with their original IDs, to a queue on the
+local Redis server. Every step checks the replicas first, so it is safe to repeat or interrupt.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ RETRACT_DOTS = 500
 
 
 class Outbox:
-    """Sends an origin's splits to the queue on the ``home`` replica. May raise Unavailable."""
+    """Sends one host's splits to the queue on the replica ``home``.
+
+    Methods may raise Unavailable.
+    """
 
     def __init__(
         self,
@@ -54,7 +57,7 @@ class Outbox:
         self._refused: dict[str, int] = {}  # replica -> retractions rejected in the last attempt
 
     def blocked_reason(self) -> str:
-        """Return the reason why retraction is blocked, or "" if it is not."""
+        """Explain why some splits cannot be retracted, or return "" if nothing is blocked."""
         lost = max(self._refused.values(), default=0)
         return (
             f"{plural(lost, 'compacted split')} from {self.origin} cannot be retracted yet because "
@@ -64,7 +67,7 @@ class Outbox:
         )
 
     def enqueue(self, high: int) -> bool:
-        """Enqueue as many splits above the high-water mark as will fit.
+        """Enqueue as many splits as will fit, starting after split number ``high``.
 
         Returns True if all splits are enqueued, or False if some are left for a later call.
         """
@@ -91,13 +94,14 @@ class Outbox:
         return True
 
     def backlog(self) -> int:
-        """Return the number of splits that are queued but not yet settled."""
+        """Return the number of splits that are queued but not yet finished."""
         return self._queue.backlog(self.origin)
 
     def requeue(self, high: int | None = None) -> None:
-        """Requeue one batch of lost splits, which are neither queued nor settled on any replica.
+        """Requeue one batch of lost splits.
 
-        If ``high`` is given, only splits up to that sequence number are considered.
+        A split is lost if it is not in the queue and no replica has recorded it as finished. If
+        ``high`` is given, only splits up to that sequence number are considered.
         """
         sent = bitmap.bits_up_to(self.manifest.total if high is None else high)
         unsettled = bitmap.members(bitmap.difference(sent, self._settled_anywhere()))
@@ -110,7 +114,10 @@ class Outbox:
             )
 
     def restore(self) -> None:
-        """Make all unleased splits claimable again, even if a client changed the consumer group."""
+        """Let workers claim every queued split that is not currently leased.
+
+        This works even if another Redis client has modified the queue's consumer group.
+        """
         self._queue.requeue(self.origin, [])
 
     def seal(self) -> None:
@@ -137,7 +144,7 @@ class Outbox:
 
     @property
     def has_ended(self) -> bool:
-        """True if this is a stream that watches a directory and its duration has elapsed."""
+        """True if the job is watching a directory and has reached its time limit."""
         return False
 
     def close(self) -> None:
@@ -193,7 +200,7 @@ class Outbox:
             self._refused[replica.name] = refused
 
     def _settled_anywhere(self) -> bytes:
-        """Return a bitmap of the dots that are retracted or already applied on any replica."""
+        """Return a bitmap of the splits that are retracted, or applied on any replica."""
         answers = self._replicas.ask_all(
             lambda replica: replica.job(self._job).dot_sets(self.origin)
         )
@@ -207,7 +214,10 @@ class Outbox:
 def _batches(
     splits: Iterable[tuple[int, Split]],
 ) -> Iterator[tuple[list[tuple[int, Split]], int]]:
-    """Group splits into batches. Yield each batch with its maximum number of files per split."""
+    """Group splits into batches, and yield (batch, n) pairs.
+
+    n is the largest number of files in any one of the batch's splits.
+    """
     batch: list[tuple[int, Split]] = []
     files = max_files = 0
     for seq, split in splits:

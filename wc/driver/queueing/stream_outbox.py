@@ -79,16 +79,18 @@ class StreamOutbox(Outbox):
         return self.injector.finished and not self._grows  # a growing manifest is not final yet
 
     def _requeue_overdue(self, high: int) -> None:
-        """Periodically requeue lost splits, because a stream's queue may never stall or drain.
+        """Requeue lost splits at regular intervals.
 
-        Splits sent since the previous check are skipped because most of them are still in flight.
+        Other jobs look for lost splits when the queue stalls or drains, but that may never happen
+        in a stream. Splits sent since the previous check are skipped because most of them are still
+        in flight.
         """
         if time.monotonic() - self._requeued_at >= REQUEUE_SECONDS:
             self.requeue(min(self._earlier_high, high, self.manifest.total))
             self._requeued_at, self._earlier_high = time.monotonic(), high
 
     def _close_windows(self) -> None:
-        """Close any elapsed windows if this host is watching the stream's directory."""
+        """Finalize the time windows that have ended, if this host watches the directory."""
         if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
             status = self._home.job(self._job).status(self._origins)
@@ -98,7 +100,7 @@ class StreamOutbox(Outbox):
         return self.injector.figures()
 
     def retracted(self) -> int:
-        """Return the number of dropped splits, from the home replica. Raises Unavailable."""
+        """Ask the queue's replica how many splits were dropped. Raises Unavailable."""
         store = self._home.job(self._job)
         return store.status([self.origin]).origins[self.origin].retracted
 
@@ -107,14 +109,15 @@ class StreamOutbox(Outbox):
         return self._grows and self.injector.finished
 
     def finish(self) -> StreamManifest | None:
-        """Stop sending and return the final manifest, or None if other hosts may still be sending.
+        """Stop sending splits and return the final manifest.
 
-        The caller must close its adopted outboxes first.
+        Returns None if other hosts may still be sending. The caller must first close any outboxes
+        that it runs on behalf of other hosts.
 
-        Another driver may have adopted this origin and be further along in the schedule. Truncating
-        the manifest too early would leave counts with no matching input. Each driver therefore
-        records on its replica that it has stopped. Once all drivers have stopped, the manifest is
-        truncated after the last split that any of them sent.
+        Another driver may have taken over this host's splits and be further along in the schedule.
+        Truncating the manifest too early would leave counts with no matching input. Each driver
+        therefore records on its replica that it has stopped. Once all drivers have stopped, the
+        manifest is truncated after the last split that any of them sent.
         """
         if self.manifest.revision:  # already truncated
             return self.manifest

@@ -40,9 +40,10 @@ Entry = InputFile | tuple[InputFile, ...]
 
 
 class Manifest:
-    """An origin's ordered list of files, divided into splits of ``split_bytes`` bytes.
+    """A host's ordered list of input files, divided into splits.
 
-    ``total`` is the number of splits. ``total_bytes`` is the input size, excluding retracted files.
+    ``split_bytes`` is the split size and ``total`` is the number of splits. ``total_bytes`` is the
+    input size, excluding retracted files.
     """
 
     def __init__(self, split_bytes: int, entries: Iterable[Entry], revision: int = 0) -> None:
@@ -67,11 +68,18 @@ class Manifest:
 
     @property
     def files(self) -> int:
-        """The number of files that are not retracted or, for a stream, the number of inputs."""
+        """The number of files, excluding retracted ones.
+
+        For a stream, this is the number of inputs.
+        """
         return len(self.live)
 
     def inputs_until(self, seq: int) -> int:
-        """Return the number of inputs in splits 1..seq. Only streams count individual files."""
+        """Return the number of inputs in splits 1 to ``seq``.
+
+        This class treats each split as one input. StreamManifest counts the individual files
+        instead.
+        """
         return seq
 
     def retracted(self) -> list[int]:
@@ -101,13 +109,19 @@ class Manifest:
         return Manifest(self.split_bytes, [*entries, *recounted, *added], revision)
 
     def recounted(self, retract: Iterable[str]) -> list[InputFile]:
-        """Return the files that need recounting because they share a split with ``retract``."""
+        """Return the files that must be recounted if the given paths are retracted.
+
+        A split is retracted as a whole, so any other files in it have to be counted again.
+        """
         names = set(retract)
         revised = (entry for entry in self.entries if _has_live(entry, names))
         return [file for entry in revised for file in files_of(entry) if file.path not in names]
 
     def cut_files(self) -> Iterator[tuple[InputFile, range]]:
-        """Yield each live file that spans multiple splits, along with their sequence numbers."""
+        """Yield (file, split numbers) for each file that spans more than one split.
+
+        Retracted files are skipped.
+        """
         ends = [*self._first[1:], self.total + 1]
         for entry, first, end in zip(self.entries, self._first, ends, strict=False):
             if end - first > 1 and isinstance(entry, InputFile) and not entry.retracted:

@@ -44,7 +44,7 @@ def _entry(row: list[Any]) -> Entry:
 
 
 def _rows(manifest: Manifest) -> list[Any]:
-    """Return the header and entry rows, without the seal."""
+    """Return the header row and one row per entry, without the closing split count."""
     if isinstance(manifest, StreamManifest):
         stream = {
             "schedule": msgspec.to_builtins(manifest.schedule),

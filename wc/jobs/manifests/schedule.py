@@ -19,7 +19,7 @@ TICK = 0.02
 
 
 class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The timing of a stream's inputs across all origins.
+    """The timing of a stream's inputs across all hosts.
 
     - ``begins``: the start time, as a Unix timestamp.
     - ``seconds``: the duration, or 0 to run until every input has been sent.
@@ -41,7 +41,10 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     loop: bool = False
 
     def expected(self, seconds: float) -> float:
-        """Return the expected number of inputs in the first ``seconds`` by integrating the rate."""
+        """Return the expected number of inputs after ``seconds`` have elapsed.
+
+        This is the integral of the rate over that time.
+        """
         ramp = min(seconds, self.ramp_seconds)
         if not ramp:
             return self.rate * seconds
@@ -65,9 +68,10 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             yield due
 
     def due(self, index: int, of: int) -> Iterator[tuple[int, int]]:
-        """Yield (tick, number of inputs due) for the origin at ``index``, skipping empty ticks.
+        """Yield (tick, number of inputs due) for one host, skipping ticks with no inputs.
 
-        Batches are assigned to origins round-robin, and ``of`` is the number of origins.
+        Batches are assigned to hosts round-robin. ``index`` is the host's position, and ``of`` is
+        the number of hosts.
         """
         before = 0
         for tick, batches in enumerate(self.batches()):

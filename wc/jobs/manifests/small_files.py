@@ -18,11 +18,13 @@ SHARED_BYTES = 256 * 1024
 def group_small_files(
     files: Iterable[InputFile], max_files: int, split_bytes: int, shared_bytes: int = SHARED_BYTES
 ) -> list[Entry]:
-    """Build manifest entries, grouping small files up to ``max_files`` and ``shared_bytes``.
+    """Build manifest entries, combining small files into groups that share a split.
 
-    A file gets its own entry if it is too large, is remote, must be read whole or starts with a
-    byte order mark. The small files on either side of it can still be grouped together. Set
+    ``max_files`` limits the number of files in a group, and ``shared_bytes`` limits its size. Set
     ``max_files`` to 1 to disable grouping.
+
+    A file has its own entry if it is too large, is remote, must be read whole or starts with a byte
+    order mark. The small files on either side of it can still be grouped together.
     """
     limit = min(shared_bytes, split_bytes)
     entries: list[Entry] = []

@@ -1,8 +1,8 @@
-"""A stream's manifest, which combines an origin's inputs with a schedule.
+"""A stream's manifest, which combines a host's inputs with a schedule.
 
-Together they determine the contents and due time of every split. The manifest therefore does not
-grow as splits are sent, and a driver computes the same splits after a restart or adoption. Small
-files that are due in the same tick share a split.
+The inputs and the schedule determine the contents and due time of every split. The manifest
+therefore does not grow as splits are sent. A driver that restarts, or takes over from another host,
+computes exactly the same splits. Small files that are due in the same tick share a split.
 """
 
 from __future__ import annotations
@@ -24,10 +24,11 @@ SHARED_FILES = 256
 
 
 class StreamManifest(Manifest):
-    """One origin's manifest for a stream. An input is counted in full each time it is due.
+    """One host's manifest for a stream.
 
-    ``index`` is the origin's position, and ``of`` is the number of origins. ``total`` limits the
-    number of splits if the stream was stopped early.
+    If the schedule repeats an input, its words are counted again each time. ``index`` is the host's
+    position, and ``of`` is the number of hosts. ``total`` limits the number of splits if the stream
+    was stopped early.
     """
 
     def __init__(
@@ -111,7 +112,7 @@ class StreamManifest(Manifest):
             insort(self._retracted, seq)
 
     def truncated(self, total: int) -> StreamManifest:
-        """Return the next revision, which ends after the first ``total`` splits."""
+        """Return a new revision of the manifest that keeps only the first ``total`` splits."""
         revised = copy(self)
         revised.revision, revised.total = self.revision + 1, total
         revised.total_bytes = self._bytes[total]
@@ -134,11 +135,17 @@ class StreamManifest(Manifest):
         return self._bytes[seq]
 
     def due_before(self, seconds: float) -> int:
-        """Return the last split due in the first ``seconds`` of the schedule, or 0 if none is."""
+        """Return the number of the last split that is due within ``seconds`` of the start.
+
+        Returns 0 if no split is due that early.
+        """
         return min(self.total, bisect_left(self.due, seconds - TICK / 2))
 
     def due_until(self, now: float) -> int:
-        """Return the last split due by the Unix time ``now``, or 0 if none is."""
+        """Return the number of the last split that is due by the Unix time ``now``.
+
+        Returns 0 if no split is due yet.
+        """
         return min(self.total, bisect_right(self.due, now - self.schedule.begins))
 
     def due_at(self, seq: int) -> float:
@@ -162,7 +169,10 @@ class StreamManifest(Manifest):
             yield seq, self.split(seq)
 
     def counted(self, without: bytes) -> Counter[FileSplit]:
-        """Return how many times each input occurs, excluding splits in the bitmap ``without``."""
+        """Return how many times each input occurs in the stream.
+
+        ``without`` is a bitmap of splits to ignore.
+        """
         times: Counter[int] = Counter()  # keyed by input index
         for seq in range(1, self.total + 1):
             if not bitmap.contains(without, seq):

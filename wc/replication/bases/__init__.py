@@ -1,1 +1,1 @@
-"""Compact per-split counts into summed bases and archive the originals. Runs on hosts."""
+"""Compact per-split counts into totals and archive the originals. Runs on hosts."""

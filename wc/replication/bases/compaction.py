@@ -1,11 +1,12 @@
-"""Compact fully replicated deltas into a single sum per origin, called the base.
+"""Compact each host's per-split counts into a single sum, called the base.
 
-This makes a replica's memory use depend on the vocabulary size rather than the number of splits.
-Replicas can compact up to different points without affecting counts or digests.
+Only splits that every replica holds are compacted. Compaction makes a replica's memory use depend
+on the vocabulary size rather than the number of splits. Replicas can compact up to different points
+without affecting counts or digests.
 
-In this module, each driver compacts and archives every origin on its own replica. Streams require
-this because any driver may need to compute window totals. For other jobs, the drivers share the
-work (see shared_compaction.py).
+In this module, each driver compacts and archives the splits from all hosts on its own replica.
+Streams require this because any driver may have to compute the totals for a time window. For other
+jobs, the drivers share the work (see shared_compaction.py).
 """
 
 from __future__ import annotations
@@ -36,10 +37,11 @@ def compact(
     *,
     drops_when_full: bool = False,
 ) -> int | None:
-    """Compact fully replicated splits on replica ``own``, and return how many were compacted.
+    """Compact fully replicated splits on ``own``, and return how many were compacted.
 
-    Stop and return None if any replica is unreachable, because it may still need the deltas. Set
-    ``drops_when_full`` if the job can drop splits without counting them.
+    If any replica is unreachable, stop and return None, because repairing that replica may require
+    the uncompacted counts. Set ``drops_when_full`` if the job can drop splits without counting
+    them.
 
     Raises Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
@@ -60,9 +62,9 @@ def compact(
 
 
 def _apply_dropped(replicas: ReplicaSet, job: str, origin: str) -> None:
-    """Apply an empty delta for each dropped split, because compaction cannot skip over gaps.
+    """Store empty counts for dropped splits, because compaction cannot skip over gaps.
 
-    This only affects splits that every replica has retracted, which no worker will count.
+    This only affects splits that every replica has retracted. No worker will count those splits.
     """
     answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
     if len(answers) < len(replicas.all):

@@ -1,8 +1,8 @@
-"""Remove counts that fail their checksum from a replica.
+"""Verify the checksums of a replica's counts, and remove any corrupt counts.
 
 The affected splits then show up as missing, so they are either copied from another replica or
-recounted. Deltas in another format version are kept, because they could only be rebuilt from the
-original input.
+recounted. Counts stored in a different format version are not removed, because they could only be
+rebuilt from the original input.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ def verified_deltas(
 
 
 def verified_base(store: ResultStore, job: str, origin: str) -> tuple[DotSets, bytes | None]:
-    """Fetch an origin's dot sets and base. A corrupt base is deleted and returned as None."""
+    """Fetch the DotSets and the compacted counts for one host's splits.
+
+    If the counts are corrupt, they are deleted and None is returned in their place.
+    """
     dots, base = store.base(origin)
     if base is not None and is_damaged(base):
         _remove(store, job, origin, base=True)

@@ -1,8 +1,9 @@
-"""An on-disk archive of the deltas that have been compacted into a base.
+"""An on-disk archive that keeps each split's counts (its delta) after compaction.
 
-Drivers archive each delta before the replicas delete it. This makes it possible to retract a split
-later, or to repair a replica that cannot accept a base, without the input files. Each job has its
-own SQLite database, which provides durable transactions, indexed lookups and crash recovery.
+Drivers archive each delta before the replicas delete it. A split can then be retracted later
+without rereading the input. The archive is also used to repair a replica that cannot accept the
+compacted counts. Each job has its own SQLite database, which provides durable transactions, indexed
+lookups and crash recovery.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Build an origin's next base by adding newer deltas to its current one."""
+"""Add the counts of newer splits to a host's compacted counts (its base)."""
 
 from __future__ import annotations
 
@@ -14,21 +14,25 @@ from wc.replication.bases.delta_archive import Archive
 
 
 class BaseChanged(Exception):
-    """The replica changed during compaction, which must be retried later.
+    """The replica changed during compaction, so compaction must be retried later.
 
-    Either it rolled back to a checkpoint, or another process compacted it first.
+    Either the replica rolled back to a checkpoint, or another process compacted it first.
     """
 
 
 class BaseTooLarge(Exception):
-    """The base is too large for Redis, so the deltas must stay uncompacted and use more memory."""
+    """The compacted counts would be too large to store as one Redis value.
+
+    The splits must stay uncompacted, which uses more memory.
+    """
 
 
 class NextBase:
-    """A base under construction, initialized from the current base in ``store``.
+    """Builds the next version of a host's compacted counts (its base).
 
-    It holds the sum of an origin's dots 1..``through``, minus the ``excluded`` ones. ``digest``
-    covers the whole range. Discard the object if any method raises an exception.
+    It starts from the current base in ``store``, and holds the combined counts of splits 1 to
+    ``through``. The splits in ``excluded`` are left out of the counts, but ``digest`` still covers
+    them. Discard the object if any method raises an exception.
     """
 
     def __init__(self, store: ResultStore, origin: str, archive: Archive) -> None:
@@ -42,9 +46,10 @@ class NextBase:
             self._tally.add(base)
 
     def advance(self, through: int, excluded: bytes) -> None:
-        """Archive and add the deltas up to ``through``, and subtract newly excluded ones.
+        """Extend the sum up to split number ``through``, archiving each split on the way.
 
-        Raises BaseChanged or DeltaError. Archive and replica errors are propagated.
+        Splits in ``excluded`` are left out of the sum, or subtracted if they were added earlier.
+        Raises BaseChanged or DeltaError. Errors from the archive or the replica are propagated.
         """
         if through < self.through or any(bitmap.difference(self.excluded, excluded)):
             raise BaseChanged
@@ -80,9 +85,10 @@ class NextBase:
 
 
 def archive_covered(store: ResultStore, origin: str, through: int, archive: Archive) -> None:
-    """Archive any leftover deltas that the base already covers (dots 1..``through``).
+    """Archive any per-split counts that remain for splits 1 to ``through``.
 
-    These can exist if the base was copied from another replica or imported from a state file.
+    These splits are already compacted. Their individual counts can be left behind when the
+    compacted counts are copied from another replica or imported from a state file.
     """
     covered = [seq for seq in store.delta_seqs(origin) if seq <= through]
     for deltas in batches(covered, partial(store.stored_deltas, origin)):

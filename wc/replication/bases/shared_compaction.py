@@ -1,9 +1,9 @@
-"""Divide compaction among a job's drivers so that each delta is only summed once.
+"""Divide compaction among a job's drivers so that each split is only summed once.
 
-Each origin's driver sums its own deltas and installs the resulting base on every replica. The
-deltas are archived on two hosts: the origin itself and the next origin, called its *keeper*. The
-keeper records its progress and the matching digest on its replica, and a base never extends beyond
-what the keeper has archived.
+Each driver adds up the counts of its own splits and installs the sum (the base) on every replica.
+The original counts are archived both on that driver's host and on the next host in the job, called
+its *keeper*. The keeper uses its own replica to record how many splits it has archived, along with
+their digest. A split is never compacted before the keeper has archived it.
 """
 
 from __future__ import annotations
@@ -29,8 +29,9 @@ from wc.replication.bases.next_base import BaseChanged, NextBase, archive_covere
 class SharedCompaction:
     """One driver's share of a job's compaction.
 
-    ``own`` is the driver's replica and must be one of the ``origins``. Compaction pauses while any
-    replica is unreachable, because that replica may still need the deltas.
+    ``own`` is the driver's replica, and its host must be listed in ``origins``. Compaction pauses
+    while any replica is unreachable, because repairing that replica may require the uncompacted
+    counts.
 
     Methods may raise Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
@@ -47,7 +48,10 @@ class SharedCompaction:
         self._next: NextBase | None = None
 
     def keep(self) -> None:
-        """Archive the ``kept`` origin's fully replicated deltas and record the progress."""
+        """Archive a backup of another host's per-split counts, and record the progress.
+
+        ``kept`` names that host. Only splits that every replica holds are archived.
+        """
         store, origin = self._store, self.kept
         if origin == self._origin or not (answers := self._dot_sets(origin)):
             return
@@ -67,13 +71,14 @@ class SharedCompaction:
             store.note_archived(origin, through, digest)
 
     def fold(self, least: int | None = None) -> int | None:
-        """Extend this origin's base with the deltas that its keeper has archived.
+        """Compact this host's splits, up to the last one that its backup host has archived.
 
-        The new base is installed on all replicas if it covers at least ``least`` additional dots.
-        If ``least`` is None, do nothing until the keeper has fully caught up.
+        The result is installed on all replicas once the number of newly compacted splits reaches
+        ``least``. If ``least`` is None, nothing happens until the backup host (the keeper) has
+        fully caught up.
 
-        Return the number of dots compacted, or None if the base was not installed. Raises
-        BaseChanged if the replicas need to be repaired first.
+        Returns the number of splits compacted, or None if the result was not installed. Raises
+        BaseChanged if the replicas must be repaired first.
         """
         if not (answers := self._dot_sets(self._origin)):
             return None
@@ -101,16 +106,22 @@ class SharedCompaction:
         return folded
 
     def release(self) -> None:
-        """Discard the partially built base to free its memory."""
+        """Discard the compaction in progress to free its memory."""
         self._next = None
 
     def _dot_sets(self, origin: str) -> dict[str, DotSets]:
-        """Return the origin's dot sets from every replica, or {} if any is unreachable."""
+        """Ask every replica which splits it holds from the host ``origin``.
+
+        Returns {} if any replica is unreachable.
+        """
         answers = self._replicas.ask_all(lambda replica: replica.job(self._job).dot_sets(origin))
         return answers if len(answers) == len(self._replicas.all) else {}
 
     def _advance(self, through: int, excluded: bytes, archived: str | None) -> NextBase:
-        """Extend the next base to ``through`` and check it against the keeper's digest."""
+        """Extend the compacted counts up to split number ``through``.
+
+        The result is checked against ``archived``, the digest of the backup copy on another host.
+        """
         base, self._next = self._next, None
         try:
             base = base or NextBase(self._store, self._origin, self._archive)
@@ -128,7 +139,10 @@ class SharedCompaction:
         return base
 
     def _install(self, base: NextBase, names: list[str]) -> None:
-        """Install the base on the named replicas, provided all replicas agree on its counts."""
+        """Install the compacted counts on the named replicas.
+
+        Raises BaseChanged unless all replicas agree with those counts.
+        """
         stores = {replica.name: replica.job(self._job) for replica in self._replicas.all}
         states = {name: store.digest(self._origin) for name, store in stores.items()}
         known: dict[str, str] = {}  # full digest -> digest of the dots that the base covers
@@ -147,9 +161,9 @@ class SharedCompaction:
             raise BaseChanged from error
 
     def _digest_up_to(self, store: ResultStore, dots: DotSets, digest: str, through: int) -> str:
-        """Derive the digest of dots 1..``through`` from a replica's full ``digest``.
+        """Derive the digest of splits 1 to ``through`` from a replica's full ``digest``.
 
-        This works by XORing out the later dots and all retractions.
+        This works by XORing out the later splits and all retractions.
         """
         later = list(bitmap.members(bitmap.difference(dots.applied, bitmap.bits_up_to(through))))
         for deltas in batches(later, partial(store.stored_deltas, self._origin)):
@@ -160,10 +174,10 @@ class SharedCompaction:
         return digest
 
     def _restart(self) -> NoReturn:
-        """Restart archiving and compaction from the current base.
+        """Discard the archiving and compaction progress made since the last compaction.
 
-        This is needed when a split is recounted with a different result after the keeper or this
-        driver has already read it.
+        This is necessary when a recount changes a split's counts after they were archived or added
+        to the sum. Always raises BaseChanged.
         """
         self._next = None
         self._keeper.job(self._job).forget_archived(self._origin)

@@ -48,10 +48,10 @@ def step(failure):
 
 
 def call(rds, name, *arguments):
-    """Call a MyRedis method, retrying while Redis is down.
+    """Call a method of the submission's `MyRedis` class, retrying while Redis is down.
 
-    The course's client never calls a server that was killed, so submissions are not expected to
-    handle this.
+    The course's own client never makes a call while Redis is down, so submissions are not expected
+    to retry.
     """
     until = time.monotonic() + TIMEOUT_SECONDS
     with step(f"The client's call to MyRedis.{name}() failed"):
@@ -101,7 +101,11 @@ def stream(kind, rds, files):
 
 
 def has_unread(rds):
-    """Return whether the stream has unread files, which is possible even if none are pending."""
+    """Return whether the stream contains files that no worker has read yet.
+
+    Checking for pending entries is not enough, because an entry only becomes pending once it is
+    read.
+    """
     with step("The client could not read the stream through MyRedis.rds"):
         groups = rds.rds.xinfo_groups(SETTINGS["IN"])
         last = rds.rds.xinfo_stream(SETTINGS["IN"])["last-generated-id"]
@@ -130,7 +134,10 @@ def batch(kind, rds, files):
 
 
 def start_checkpoints(rds):
-    """Start the submission's checkpoints. In the older layout, the client runs the thread."""
+    """Start the submission's periodic checkpoints.
+
+    Submissions for the older version of the course rely on the client to run the checkpoint thread.
+    """
     interval = SETTINGS["CHECKPOINT_INTERVAL"]
 
     def repeat():
@@ -148,7 +155,10 @@ def start_checkpoints(rds):
 
 
 def restart(rds):
-    """Call the submission's restart(), passing -1 for the Raft ports in the older layout."""
+    """Call the submission's restart() method, if it has one.
+
+    In the older version of the course, the method also takes Raft port numbers, which we set to -1.
+    """
     if hasattr(rds, "restart"):
         taken = inspect.signature(rds.restart).parameters
         ports = [-1 for name in taken if name in ("down_port", "instance_port")]

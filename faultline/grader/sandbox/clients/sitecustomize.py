@@ -27,7 +27,10 @@ def print_thread_exception(raised):
 
 
 def print_exc(limit=None, file=None, chain=True):
-    """A single-write replacement for traceback.print_exc(), which multiprocessing calls."""
+    """Like traceback.print_exc(), but print the whole traceback in one write.
+
+    This replacement is needed because `multiprocessing` uses print_exc() to report exceptions.
+    """
     (file or sys.stderr).write(traceback.format_exc(limit, chain))
 
 
@@ -45,10 +48,10 @@ def send_command(self, *words, **options):
 
 
 def init(self, *arguments, **options):
-    """Let copies of the reference solution that target a newer redis-py run on version 4.
+    """Initialize a redis-py 4 client from options that were meant for a newer version.
 
-    They pass protocol=2, which redis-py 4 does not accept, and expect refused connections to be
-    retried.
+    Submissions based on the reference solution pass protocol=2, which version 4 does not accept.
+    They also expect refused connections to be retried.
     """
     if options.get("protocol") == 2:
         del options["protocol"]
