@@ -5,6 +5,7 @@ from types import CodeType, ModuleType
 
 _OLD = "faultline.control.operations"
 MOVED = {
+    "faultline.clients.process": "faultline.testing.clients.process",
     f"{_OLD}.checkpoint": "faultline.replicas.checkpoint",
     f"{_OLD}.connect": "faultline.replicas.connect",
     f"{_OLD}.job_list": "faultline.jobs.list_and_delete",

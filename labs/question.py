@@ -13,7 +13,7 @@ from faultline.experiments.theory import HIGHER
 def paused_host(lab: LabCluster) -> Arms:
     """Does a job take longer if one host's workers are paused for five seconds?"""
     text = lab.long_text()
-    why = "The other hosts take over the splits, but the pause idles a third of the workers."
+    why = "The other hosts take over the splits, but a third of the workers are paused."
     lab.explain(why, {"one host": HIGHER})
 
     def count(*faults: str) -> float:

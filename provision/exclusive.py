@@ -68,7 +68,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
                 return lines
             if line.startswith("held by "):
                 raise ProvisionError(
-                    f"{host.name}: Another provision or destroy is running for cluster {label}"
+                    f"{host.name}: Another provision or destroy command is using cluster {label}"
                     f" (lock {line}). Wait for it to finish."
                 )
         raise ProvisionError(
@@ -111,7 +111,7 @@ def cluster_lock(cluster: str) -> Iterator[None]:
         while not _try_bind(unix_socket, f"\0faultline/{own_namespaces.owner()}{cluster}"):
             if time.monotonic() > deadline:
                 raise ProvisionError(
-                    f"Another provision or destroy is running for cluster {cluster}. Wait for it"
+                    f"Another provision or destroy command is using cluster {cluster}. Wait for it"
                     " to finish."
                 )
             time.sleep(ENDING_SECONDS / 20)

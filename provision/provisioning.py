@@ -31,6 +31,7 @@ from provision.host.site import Site, software
 from provision.inventory.model import Host, Inventory, InventoryError
 from provision.inventory.programs import shell_problems
 from provision.report import Reporter, StepCounts
+from provision.reporting.formats import format_not_ready
 
 T = TypeVar("T")
 
@@ -226,7 +227,9 @@ class _Provisioning:
         reasons, errors = readiness.wait(self.cluster, hosts, readiness.READY_SECONDS, steady=True)
         for host, text in texts.items():
             several = len(self.inventory.programs_of(host)) > 1
-            found = reasons.get(host.name, {})
+            found = {
+                name: format_not_ready(why) for name, why in reasons.get(host.name, {}).items()
+            }
             failures = [f"{name}: {why}" if several else why for name, why in found.items()]
             if failure := errors.get(host.name) or "\n  ".join(failures):
                 tallies[host.name].fail(f"Could not {text}: {failure}")

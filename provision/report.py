@@ -139,7 +139,8 @@ class Reporter:
                 self._progress.update(self._rows[host], description=f"{host}: {escape(text)}")
             if kind == "begin":
                 return
-            line = f"[{STYLES[kind]}]{kind:8}[/] {host}: {escape(with_program_name(text))}"
+            label, text = ("pending", f"would {text}") if kind == "would" else (kind, text)
+            line = f"[{STYLES[kind]}]{label:8}[/] {host}: {escape(with_program_name(text))}"
             if self._by_step and (step := self._current.get(host)):
                 self._steps[step][host][kind] += 1
                 if kind == "changed":

@@ -12,7 +12,7 @@ from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.reporting.exit_codes import FAILED
-from provision.reporting.formats import sentence
+from provision.reporting.formats import format_not_ready, sentence
 from provision.reporting.result import Listener
 
 A = TypeVar("A")
@@ -76,7 +76,10 @@ def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str])
                 outcome.result, outcome.value = UNKNOWN, problem
                 continue
             reasons = answer["not_ready"].get(name, {}).items()
-            outcome.value = [f"{name}: {program} is not ready: {why}" for program, why in reasons]
+            outcome.value = [
+                f"{name}: {program} is not ready: {format_not_ready(why)}"
+                for program, why in reasons
+            ]
 
 
 def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:

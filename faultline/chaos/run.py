@@ -23,7 +23,7 @@ from faultline.tasks.command import Error
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import CommandError
-from provision.reporting.formats import sentence
+from provision.reporting.formats import format_not_ready, sentence
 from provision.reporting.result import Listener
 
 #: The interval between reads of a replica, and the timeout for each read.
@@ -53,7 +53,8 @@ class ChaosRun:
         problems = [f"{name}: {h['error']}" for name, h in status["hosts"].items() if h["error"]]
         problems += [f"{n}: {r['error']}" for n, r in status["replicas"].items() if r["error"]]
         problems += [
-            f"{name}: Cannot start the run because {program} is not ready: {sentence(why)}"
+            f"{name}: Cannot start the run because {program} is not ready:"
+            f" {sentence(format_not_ready(why))}"
             f" Run `fab logs --host {name} --process {program}` to see its log."
             for name, host in status["hosts"].items()
             for program, why in host["not_ready"].items()

@@ -128,7 +128,7 @@ def absence_lines(answer: Words) -> list[str]:
         return []
     names = format_list(map(quote_word, absent), "or")
     if answer["complete"]:
-        lines = [f"The job is complete and found no occurrences of {names}."]
+        lines = [f"The completed job found no occurrences of {names}."]
     else:
         lines = [f"No occurrences of {names} have been counted so far. The job is not complete."]
     lower = [word.lower() for word in absent if word != word.lower()]

@@ -54,7 +54,7 @@ def experiment(
     """
     if yes not in get_args(Yes):
         raise ValueError(
-            f"The yes argument must be one of {', '.join(get_args(Yes))}, got {yes!r}."
+            f"The `yes` argument must be one of {', '.join(get_args(Yes))}, got {yes!r}."
         )
 
     def declare(arms: Callable[[LabCluster], Arms]) -> Experiment:

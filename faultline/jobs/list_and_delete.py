@@ -105,7 +105,5 @@ def _delete(
     later = job_list.delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
     lines = [f"{done or 'would delete'} {jobs}"]
-    lines += [
-        f"Deletion on {host} is deferred until it recovers: {why}" for host, why in later.items()
-    ]
+    lines += [f"{host} will delete its copy once it recovers: {why}" for host, why in later.items()]
     return Result(Deleted(deleted=names if done else [], jobs=names, later=later), lines)

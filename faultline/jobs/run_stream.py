@@ -65,7 +65,7 @@ def stream(
         spec = starting.start(cluster, request, listener.say)
         action = "started"
         if request.name not in ("", spec.name):
-            action += f" (alias {request.name}, previously used by a deleted job)"
+            action += f" (a deleted job was also named {request.name})"
         listener.say(f"stream {spec.name}: {action}")
         if not wait:
             return Result(StreamResult(job=spec.name))

@@ -90,7 +90,7 @@ def start_job(
             job = submission.start(cluster, request, begun.append, delete, listener.say)
             action = "attached" if job.attached else "started"
             if request.name not in ("", job.name):
-                action += f" (alias {request.name}, previously used by a deleted job)"
+                action += f" (a deleted job was also named {request.name})"
             listener.say(f"job {job.name}: {action}")
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
             if not wait:
@@ -188,7 +188,7 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
     later = job_list.delete(cluster, listing, [name])
     listener.say(f"job {name}: deleted, recounting from scratch")
     for host, reason in later.items():
-        listener.say(f"Deletion on {host} is deferred until it recovers: {reason}")
+        listener.say(f"{host} will delete its copy once it recovers: {reason}")
 
 
 def _outdated(

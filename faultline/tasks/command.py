@@ -173,7 +173,7 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
     def short(self: Commands, /, **options: Any) -> Any:
         __tracebackhide__ = True
         if "process" in options:
-            raise Error(f"{name} does not take a process. Use {original.name} to choose one.")
+            raise Error(f"{name} does not take a process name. Use `{original.name}` instead.")
         return method(self, process=process, **options)
 
     short.__name__, short.__doc__ = name.replace("-", "_"), doc

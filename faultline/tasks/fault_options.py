@@ -61,15 +61,19 @@ class LastingProcess(Process, total=False):
 
 
 Cpu = Annotated[Percent, "CPU limit as a percentage of one core (50 is half a core)."]
-To = Annotated[Percent, "CPU limit relative to the process's current usage, such as 50%."]
+To = Annotated[Percent, "CPU limit as a share of the CPU time now available, such as 50%."]
 Unmeasured = Annotated[bool, "Skip measuring the effect, which takes a few seconds."]
-OnlyHosts = Annotated[Hosts, "Only these hosts, such as h1,h2 (default: all affected hosts)."]
+OnlyHosts = Annotated[
+    Hosts, "Limit the command to these hosts, such as h1,h2 (default: all affected hosts)."
+]
 
 
 class AffectedProcess(TypedDict, total=False):
-    process: Annotated[Text, "Only this process (default: all affected processes)."]
+    process: Annotated[Text, "Limit the command to this process (default: all affected processes)."]
     host: OnlyHosts
-    worker: Annotated[Number, "Only this worker number (default: all affected workers)."]
+    worker: Annotated[
+        Number, "Limit the command to this worker number (default: all affected workers)."
+    ]
     all: Annotated[bool, "Select all matching processes (the default)."]
 
 

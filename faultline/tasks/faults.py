@@ -281,7 +281,7 @@ class FaultCommands(Commands):
     def fill_disk(
         self,
         *,
-        off: Annotated[bool, "Free the disk space again."] = False,
+        off: Annotated[bool, "End the fault and free the disk space."] = False,
         for_: For = None,
         **options: Unpack[WholeHosts],
     ) -> "Result[Begun | Ended]":

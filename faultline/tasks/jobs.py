@@ -61,7 +61,7 @@ class JobOptions(TypedDict, total=False):
     local: Annotated[
         bool, "Count each host's local files. Use this when the hosts have different files."
     ]
-    no_speculation: Annotated[bool, "Disable speculative copies of slow splits, for comparison."]
+    no_speculation: Annotated[bool, "Do not let idle workers count backup copies of slow splits."]
     write_quorum: Annotated[
         Number,
         "Number of replicas that must acknowledge a commit (default: from the inventory).",
@@ -75,7 +75,7 @@ class JobOptions(TypedDict, total=False):
     commit: Annotated[
         Text,
         Value("METHOD"),
-        "Commit method (default: delta). With single replication, you can also use fcall,"
+        "Commit method (default: delta). With a single replica, you can also use fcall,"
         " pipeline or per-word for comparison.",
     ]
     update: Annotated[
@@ -102,7 +102,7 @@ class StreamOptions(TypedDict, total=False):
         Duration,
         "How long to stream, such as 90s (default: until all files are sent, or 10m with --loop).",
     ]
-    loop: Annotated[bool, "Start over after the last file."]
+    loop: Annotated[bool, "Send the files repeatedly."]
     poisson: Annotated[bool, "Use Poisson arrivals, with --rate as the mean."]
     seed: Seed
     batch: Annotated[
@@ -136,7 +136,7 @@ class TaskOptions(TypedDict, total=False):
     reduces: Annotated[Number, "Number of reduce tasks. Each writes one output file (default: 1)."]
     name: Annotated[Text, "Job name (default: generated). Requires --engine cluster."]
     no_speculation: Annotated[
-        bool, "Disable speculative copies of slow tasks. Requires --engine cluster."
+        bool, "Do not run backup copies of slow tasks. Requires --engine cluster."
     ]
     task_timeout: Annotated[
         Duration, "Time limit for each task (default: 10m). Requires --engine cluster."
@@ -183,7 +183,7 @@ class JobCommands(Commands):
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
         inputs, name, update = listed(input, None), options.get("name"), options.get("update")
         if input == [] and not name:
-            raise UsageError("input is an empty list. Specify the files to count.")
+            raise UsageError("`input` is an empty list. Specify the files to count.")
         if not inputs and name is None and not (replace or update):
             if inventory.job.input:
                 inputs = input_patterns.of_inventory(inventory)

@@ -36,7 +36,7 @@ Hosts = Annotated[Several, Value("HOSTS", several=True)]
 Names = Annotated[Several, Value("NAMES", several=True)]
 Nested = str | Iterable[str | Sequence[str]] | None
 
-Limit = Annotated[Hosts, "Only these hosts, such as h1,h2."]
+Limit = Annotated[Hosts, "Limit the command to these hosts, such as h1,h2."]
 Job = Annotated[Text, "Job name (default: the latest job)."]
 Seed = Annotated[Number, "Random seed, for reproducible results."]
 DryRun = Annotated[bool, "Show what would happen without doing it."]

@@ -44,7 +44,7 @@ class NetnsConnector(LoopbackConnector):
     def __init__(self, host: Host, namespace: str) -> None:
         if os.geteuid() != 0:  # `open_inventory` has not entered the user's own namespaces
             raise ConnectionFailed(
-                f"Hosts in network namespaces require root. Run:\n{sudo_command()}"
+                f"You must be root to use hosts in network namespaces. Run:\n{sudo_command()}"
             )
         super().__init__(host)
         self.network = NAMESPACES / namespace

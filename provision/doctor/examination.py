@@ -250,7 +250,9 @@ def _cgroups() -> Iterator[Finding]:
         text = f"v{tree.version}, with the cpu controller" if tree.version else without
         yield Finding(OK, "cgroups", text)
     except GroupError as error:
-        yield Finding(WARNING, "cgroups", str(error), "Fix this before using `fab slow-worker`.")
+        yield Finding(
+            WARNING, "cgroups", str(error), "`fab slow-worker` will not work until this is fixed."
+        )
 
 
 def _leftovers(inventory: Inventory) -> Iterator[Finding]:

@@ -109,7 +109,7 @@ def test_a_default_that_is_not_allowed_is_refused_as_well(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("typed", ["0", "2", "all", "1.0"])
 def test_a_quorum_is_a_number_of_replicas(typed: str, tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match=r"--write-quorum .*integer between 1 .*got '"):
+    with pytest.raises(UsageError, match=r"--write-quorum must be 1, got '"):
         job_request(inventory(tmp_path, ""), ["/x/*"], write_quorum=typed)
 
 

@@ -59,7 +59,7 @@ def test_count(cluster: TestCluster, bible: Corpus, counted: dict[str, Any]) -> 
     shown = cluster.fab("count", *given).stdout
     assert "kjv on h1: complete, " in shown
     assert f"{bible.counts['the']:,} │ the " in shown
-    assert "job is complete" in shown
+    assert "completed job" in shown
     assert "no occurrences of (empty word) or 'the lord'" in shown
 
 

@@ -38,7 +38,7 @@ def run_example(example: str, folder: Path) -> str:
     inventory = folder / f"{example}.toml"
     inventory.write_text(inventory.read_text().replace(f'"{example}"', f'"{unique_name()}"', 1))
     printed = run_pytest(folder)
-    assert "exited unexpectedly" not in printed, printed
+    assert "ended unexpectedly" not in printed, printed
     return printed
 
 

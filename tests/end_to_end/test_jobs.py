@@ -61,7 +61,7 @@ def test_jobs_are_listed_and_deleted(cluster: TestCluster, folder: Path) -> None
     assert "was deleted" in cluster.fab("top", "--job", "shelf", code=2).stderr
     # and the name to be free for people, though it is another in Redis
     shown = cluster.fab("start-job", "--input", glob, "--name", "shelf", "--top", "0").stdout
-    assert "job shelf.2: started (alias shelf," in shown
+    assert "job shelf.2: started (a deleted job was also named shelf)" in shown
     assert cluster.json("top", "--job", "shelf")["job"] == "shelf.2"
     # Several at once, by age or number
     assert cluster.json("delete-job", "--older-than", "7d")["jobs"] == []

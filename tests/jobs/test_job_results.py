@@ -192,7 +192,7 @@ def test_summary_of_a_job_says_how_many_words_are_published(words: int, more: li
             [["The", 0], ["a", 1], ["\n", 0]],
             True,
             "whitespace",
-            ["complete and found no occurrences of 'The' or '\\n'"],
+            ["completed job found no occurrences of 'The' or '\\n'"],
         ),
         (
             [["The", 0]],

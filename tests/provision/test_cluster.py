@@ -87,7 +87,7 @@ def test_edits_by_hand_are_put_right(cluster: TestCluster) -> None:
     assert all(f"change {path}" in shown for path in paths.values())
     assert "-# edited on h2" in shown
     assert "edited on h1" not in shown  # the users' file has hashes of their passwords
-    assert "would    h1: start workers:worker-0" in shown
+    assert "h1: would start workers:worker-0" in shown
     assert all(f"edited on {host}" in path.read_text() for host, path in paths.items())
     assert {host: cluster.programs(host) for host in EDITS} == before
     cluster.fab("provision")

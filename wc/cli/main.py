@@ -34,7 +34,7 @@ TASK_COMMANDS = {
 #: Other commands whose only options are --config and --job.
 SIMPLE_COMMANDS = {
     "planning": "Print how many files a running plan command has scanned.",
-    "allow-adoption": "Let manual-repair jobs adopt splits. Reads {job: origins} from stdin.",
+    "allow-adoption": "Allow adoption in jobs with manual repair. Reads {job: origins} from stdin.",
     "work": "Print how much of a job each worker on this host has counted.",
     "checkpoint": "Save a Redis checkpoint on this host now.",
     "jobs": "List all jobs with their files, words, memory use and outcome.",

@@ -104,7 +104,7 @@ def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
         yield f"\nThe first exception was:\n\n{_code(outcome.traceback)}"
     if outcome.output.strip():
         last = "\n".join(outcome.output.rstrip().splitlines()[-LINES:])
-        yield f"\nThe last lines of your program's output were:\n\n{_code(last)}"
+        yield f"\nYour program's output ended with:\n\n{_code(last)}"
     command = f"fab grade . --faults {run.fault} --runs 1 --seed {run.number}"
     command += f" --timeout {settings.seconds:g}"
     command += " --keep-client" if settings.keep_client else ""

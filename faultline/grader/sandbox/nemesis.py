@@ -141,7 +141,7 @@ class Nemesis:
                     found.worker.resume()
                 note = "Redis killed"
                 if self._has_saved:
-                    note += f" and rolled back to just after a worker's {found.command}"
+                    note += f" and rolled back to the moment after a worker sent {found.command}"
                 self._note(note)
         return bool(found)
 
@@ -215,7 +215,7 @@ class Nemesis:
         # Only the straggler's entry can have been idle for this long.
         idle_ms = 1000 * (now - self._unread_at) - 1
         if not self._had_pending:
-            self._unmet = [f"{NO_TAKEOVER}. No entry was ever pending, which happens with NOACK."]
+            self._unmet = [f"{NO_TAKEOVER}. No entry was ever pending, probably because of NOACK."]
         elif any(entry["time_since_delivered"] >= idle_ms for entry in self._redis.pending()):
             when = (
                 f"within {STOPPED_SECONDS:g} s" if has_others else "before the other workers exited"

@@ -129,7 +129,7 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     state = "incomplete" if dead or shed else "ended early" if unsent else "complete"
     counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
     if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
-        counted += f" (plus the files assigned to {format_list(unknown)})"
+        counted += f" (size unknown for the files from {format_list(unknown)})"
     if spec.stream:  # omit the duration, which depends on the schedule rather than the workers
         lines = [f"job {spec.name}: {state}, {counted}"]
     elif totals["revised"]:

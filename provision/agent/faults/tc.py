@@ -32,7 +32,7 @@ def add(queue: Queue) -> None:
         raise OSError(f"No network device has the address {queue['address']}.")
     if _root_handles(device) - {"0:"}:  # never replace another program's or fault's queue
         raise OSError(
-            f"{device} already has a queue, and a host can have only one --rate or --delay at a"
+            f"{device} is already being shaped, and a host can have only one --rate or --delay at a"
             " time. Run `fab heal` first."
         )
     try:

@@ -107,7 +107,7 @@ def test_a_redis_that_has_lost_a_retraction_does_not_show_a_complete_job(
     # Expect neither its state nor its words to pass for the result
     state = job_state("job", {"h1": host.ask(node, "state")})  # type: ignore[dict-item]
     assert state
-    assert state.waits_for == ("the driver of h1 to end the job",)
+    assert state.waits_for == ("the driver on h1 to finish the job",)
     assert host.ask(node, "top")["digest"] != outcome["state"]
 
 

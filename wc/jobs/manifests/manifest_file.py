@@ -99,7 +99,9 @@ def _parse(text: bytes, where: str) -> Manifest:
         else:
             manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head.get("revision", 0))
         if seal != {"sealed": manifest.total}:
-            raise ValueError(f"It lists {plural(manifest.total, 'split')}, but its seal is {seal}.")
+            raise ValueError(
+                f"It lists {plural(manifest.total, 'split')}, but its final record says {seal}."
+            )
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise _corrupt(where, error) from None
     return manifest
