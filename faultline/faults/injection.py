@@ -116,7 +116,8 @@ class LastingInjection(Injection[Begun]):
             order = orders[target]
             self.answer["faults"].append(entry(order, target.host.name))
             state = f"would be {order.text}" if dry_run else order.text
-            self.say(f"{target.label}: {state} for {self.seconds:g} s")
+            preposition = "within" if self.kind.firings else "for"
+            self.say(f"{target.label}: {state} {preposition} {self.seconds:g} s")
 
     def finish(self) -> Result[Begun]:
         """Print how to heal the fault early, and return the result."""

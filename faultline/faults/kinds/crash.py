@@ -77,4 +77,4 @@ def _plan(target: Target, at: str, probability: float, once: bool) -> FaultPlan:
         frequency = "every time"
     else:
         frequency = f"with probability {probability:g}"
-    return FaultPlan(f"armed with crash point '{at}' (fires {frequency})", fault)
+    return FaultPlan(f"set to crash {frequency} if it reaches '{at}'", fault)
