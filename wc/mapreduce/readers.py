@@ -107,7 +107,7 @@ def _chunk(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Recor
 
 
 def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
-    """Read ``size`` bytes and continue to the end of the line. A size of -1 reads everything."""
+    """Read ``size`` bytes plus the rest of the line, or everything if ``size`` is -1."""
     block = file.read(size)
     if block and block[-1:] != b"\n":
         block += file.readline()

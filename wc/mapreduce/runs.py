@@ -51,7 +51,10 @@ class DamagedRun(BaseException):
 
 
 def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
-    """Write sorted parts to ``file`` and return their sizes in bytes. May raise OSError."""
+    """Write each reduce task's sorted pairs to ``file`` as a separate part.
+
+    Returns the size of each part in bytes. Raises OSError if the write fails.
+    """
     offsets = [0]
     for part in parts:
         size, pairs, number = offsets[-1], iter(part), 16
@@ -71,7 +74,10 @@ def _write(file: BinaryIO, content: bytes) -> int:
 
 
 def read(path: Path, part: int) -> Blocks:
-    """Yield the blocks in one part of a file. Raises DamagedRun if it is missing or corrupt."""
+    """Yield the blocks of (key, value) pairs stored in one part of a file.
+
+    Raises DamagedRun if the file is missing or corrupt.
+    """
     try:
         with path.open("rb") as file:
             file.seek(-TAIL.size, 2)

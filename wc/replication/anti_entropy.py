@@ -71,7 +71,7 @@ class AntiEntropy:
         self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
 
     def stop(self) -> None:
-        """Stop as soon as the calls in progress have finished."""
+        """Stop the repair loop once any requests in progress have finished."""
         self._stop.set()
         self.bucket.close()
 
@@ -119,7 +119,7 @@ class AntiEntropy:
     def _jobs(self) -> list[JobSpec]:
         """Collect jobs from all reachable replicas and register them locally.
 
-        Return the jobs oldest first, or [] if the local replica is down and cannot be repaired.
+        Returns the jobs, oldest first. The list is empty if the local replica is down.
         """
         answers = known_jobs(self.replicas)
         for name in self.replicas.by_name:
@@ -138,10 +138,10 @@ class AntiEntropy:
         return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
     def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
-        """For each job, return the hosts whose splits differ between reachable replicas.
+        """Compare the reachable replicas to find out which parts of each job need repair.
 
-        If the replicas cannot be compared, all of the job's hosts are returned. This also logs any
-        job whose replicas are back in sync.
+        Returns {job: hosts whose splits need repair}. If the replicas cannot be compared, every
+        host in the job is listed. Jobs that are back in sync are logged.
         """
         peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
         own = peers.pop(self._own.name, {})
@@ -182,8 +182,8 @@ class AntiEntropy:
     def _settle_disputes(self, job: str, report: Report) -> None:
         """Log splits with conflicting counts and arrange for them to be recounted.
 
-        If the job has finished and any of the splits belong to this host, reopen the job so that
-        the driver picks them up.
+        If any of these splits belong to this host and the job has already finished, the job is
+        reopened so that the driver can queue them again.
         """
         task, disputed = f"checking {job}", report.disputed
         bases = [f"the compacted splits from {origin}" for origin in report.disputed_bases]
@@ -199,7 +199,7 @@ class AntiEntropy:
             folder.reopen()
 
     def _log(self, job: str, report: Report) -> None:
-        """Log once when a job falls behind, and again when it catches up."""
+        """Log once when the local replica falls behind on a job, and again when it catches up."""
         if report.missing and job not in self._copied:
             self._copied[job] = 0
             log.info("%s: this replica is missing %s", job, plural(report.missing, "split"))

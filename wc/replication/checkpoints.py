@@ -48,7 +48,10 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 def take(server: Replica, config: Config) -> Checkpoint:
-    """Checkpoint this host's server, then log and return the result, even on failure."""
+    """Take a checkpoint of this host's Redis server.
+
+    The result is logged and returned whether or not the checkpoint succeeds.
+    """
     log = config.data and config.data / "log" / "redis.log"
     begun, log_size = time.time(), _size(log)
     try:
@@ -71,7 +74,7 @@ def take(server: Replica, config: Config) -> Checkpoint:
 
 
 def facts(checkpoint: Checkpoint) -> dict[str, Any]:
-    """Convert a checkpoint to a dict for output, adding its age according to the host's clock."""
+    """Return a checkpoint's details as a dict, including how long ago it was taken."""
     age = max(0.0, time.time() - checkpoint.at)
     return {**msgspec.structs.asdict(checkpoint), "seconds_ago": round(age, 3)}
 

@@ -53,7 +53,10 @@ def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
 
 
 def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
-    """Return the jobs on each reachable replica, excluding jobs that any replica has deleted."""
+    """Return the jobs on each reachable replica.
+
+    A job is left out if it is marked as deleted on any of them.
+    """
     answers = replicas.ask_all(lambda r: (r.registry.jobs(), r.registry.deleted()))
     deleted = {name for _, tombstones in answers.values() for name in tombstones}
     return {
@@ -72,7 +75,10 @@ class JobDeletion:
         self._purge_at = 0.0
 
     def run(self) -> list[str]:
-        """Delete jobs with new tombstones and return their names. Skip unreachable replicas."""
+        """Delete the local copies of jobs that were deleted elsewhere, and return their names.
+
+        Unreachable replicas are skipped.
+        """
         answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
         disk = on_disk.read(self._jobs)
         tombstones = _union([disk, *answers.values()])

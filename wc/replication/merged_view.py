@@ -1,8 +1,8 @@
 """Maintain a running total of one replica's counts.
 
 A split's counts never change, so each refresh only has to add new splits and subtract newly
-retracted ones. If the replica compacts a split before it is added, the total is rebuilt from the
-compacted counts.
+retracted ones. If a split is compacted before a refresh has picked it up, the total is rebuilt from
+the compacted counts.
 """
 
 from __future__ import annotations
@@ -117,10 +117,10 @@ class Fold(Generic[T]):
         self._batch.clear()
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
-        """Return True if the running sum already accounts for a host's compacted splits.
+        """Return True if the running sum is consistent with a host's compacted counts.
 
-        The sum must include all of those splits except the ones in ``dots.excluded``, which must be
-        absent.
+        The splits in ``dots.excluded`` must not be in the sum, and all other compacted splits must
+        be included.
         """
         added, subtracted = self._added[origin], self._subtracted[origin]
         inside = bitmap.difference(bitmap.bits_up_to(dots.through), dots.excluded)
@@ -146,7 +146,8 @@ class Fold(Generic[T]):
     def _add_base(self, store: ResultStore, origin: str) -> tuple[DotSets, bool]:
         """Add a host's compacted counts to the sum.
 
-        Returns the host's DotSets, and a flag that is True if there were any compacted counts.
+        Returns a (``DotSets``, added) pair, where ``added`` is False if nothing has been compacted
+        yet.
         """
         dots, base = store.base(origin)
         if base is not None:
@@ -164,7 +165,7 @@ class View(Fold[Tally]):
 class WordsView(Fold[Lookup]):
     """The merged counts for a selection of words.
 
-    Only the relevant parts of the compacted counts are read, so their checksums are not verified.
+    This reads only part of the compacted counts, so it cannot verify their checksums.
     """
 
     def __init__(self, origins: Sequence[str], words: Sequence[str]) -> None:

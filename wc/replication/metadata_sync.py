@@ -37,7 +37,7 @@ def _sync_seal(
     statuses: dict[str, OriginStatus],
     targets: list[Replica],
 ) -> None:
-    """Copy the newest record of a host's final number of splits to outdated replicas."""
+    """Copy a host's total split count to any replica where it is missing or out of date."""
     sealed = {name: -1 if o.total is None else o.revision for name, o in statuses.items()}
     latest = max(sealed, key=lambda name: sealed[name], default=None)
     if latest is not None and (total := statuses[latest].total) is not None:

@@ -1,4 +1,4 @@
-"""Report the progress of one host's share of a job as a JSON object.
+"""Report a host's progress on a job as a JSON object.
 
 Byte counts are exact, because they are based on the actual size of each counted split.
 """

@@ -116,9 +116,10 @@ class Repair:
         return report
 
     def _find_lost(self, report: Report, check: bool) -> None:
-        """Find splits whose counts a target replica has lost, and mark them as missing.
+        """Find splits whose counts have disappeared from a target replica.
 
-        If ``check`` is true, the splits are reported but not marked.
+        These splits are added to the report. Unless ``check`` is true, they are also marked as
+        missing so that they will be repaired.
         """
         targets = self._involved(self._targets)
         statuses = self._replicas.ask_all(lambda r: r.job(self._job).status(self._origins), targets)
@@ -129,7 +130,7 @@ class Repair:
         report.missing += report.lost if check else 0
 
     def _recheck(self, origin: str, names: Iterable[str]) -> int:
-        """Make the named replicas rebuild their split bitmaps and digests from their counts.
+        """Rebuild the split bitmap and digest on each named replica to match its stored counts.
 
         Returns the number of splits whose counts were lost.
         """
@@ -176,7 +177,7 @@ class Repair:
         )
 
     def _lacks(self, have: dict[str, DotSets], side: str) -> dict[str, set[int]]:
-        """For each target replica, return the missing splits that a source can supply.
+        """Return the splits that need to be copied from the source replicas to each target.
 
         ``side`` selects which splits to compare, either "applied" or "retracted".
         """
@@ -213,7 +214,7 @@ class Repair:
     ) -> int:
         """Copy a host's compacted counts from replica ``source`` to replica ``name``.
 
-        Returns the number of the last split that they cover, or 0 if nothing was copied.
+        Returns the highest split number included in those counts, or 0 if nothing was copied.
         """
         giver, taker = self._replicas.by_name[source], self._replicas.by_name[name]
         dots, base = verified_base(giver.job(self._job), self._job, origin)

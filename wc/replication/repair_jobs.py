@@ -35,8 +35,8 @@ def repair_jobs(
 ) -> RepairResult:
     """Repair one job, or all jobs if ``job`` is empty.
 
-    If ``check`` is true, the replicas are only compared. ``jobs`` is this host's jobs directory.
-    The archives there may contain per-split counts that are no longer on any replica.
+    If ``check`` is true, the replicas are compared but not changed. ``jobs`` is this host's jobs
+    directory, which is searched for archived counts that are no longer on any replica.
     """
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)

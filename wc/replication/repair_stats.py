@@ -33,7 +33,7 @@ class RepairStats:
         self._text = ""
 
     def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
-        """Add one round's reports and duration to the totals, and return that round's counts."""
+        """Add a repair round to the running totals, and return the statistics for that round."""
         counts = {name: sum(getattr(report, name) for report in reports) for name in COUNTS}
         self._rounds += 1
         self._seconds += seconds

@@ -1,4 +1,8 @@
-"""Compare a job's replicas by number of splits, digest and the count of one frequent word."""
+"""Compare a job's replicas side by side.
+
+The comparison shows each replica's digest, how many splits it holds and its count for a sample
+word.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +27,10 @@ QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
 
 
 def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
-    """Return the job's status on each reachable replica, ideally with no commit in flight.
+    """Return the job's status on each reachable replica.
 
-    A commit reaches the replicas at slightly different times. If they differ while the job is
-    running, poll briefly to give them a chance to agree.
+    Commits reach the replicas at slightly different times. If the job is running and the replicas
+    differ, this waits briefly for them to agree.
     """
     deadline = time.monotonic() + QUIET_SECONDS
     while True:
@@ -38,7 +42,7 @@ def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
 
 
 class SideBySide:
-    """Take comparable snapshots of a job's replicas, using the same sample word each time."""
+    """Summarizes a job's replicas for comparison, using the same sample word for all of them."""
 
     def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
         self._replicas, self._spec = replicas, spec
@@ -95,8 +99,8 @@ class SideBySide:
     def _frequent_word(self, store: ResultStore) -> str | None:
         """Pick a frequent word to use when comparing replicas.
 
-        This is normally the most frequent published word. If nothing is published yet, the word is
-        taken from a host's compacted counts or from its first split.
+        This is normally the top word in the job's published results. If there are no results yet,
+        the word is taken from a host's compacted counts or from its first split.
         """
         top, tally = store.published_top(1), kernel.new_tally()
         for origin in self._spec.origins:

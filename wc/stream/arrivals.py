@@ -74,10 +74,10 @@ class Arrivals(FileSystemEventHandler):
         self.complete_until = 0.0
 
     def begin(self, manifest: StreamManifest, known: int = 0) -> None:
-        """Replay the arrival log into the manifest and start watching the directory.
+        """Restore the manifest from the log of received files, and start watching the directory.
 
-        ``known`` is the highest split number on any replica. If the log ends before that split, new
-        files cannot be numbered safely, so the directory is not watched.
+        ``known`` is the highest split number on any replica. If that split is missing from the log,
+        the directory is not watched, because new files might reuse existing split numbers.
         """
         for due, *row in json_lines.read(self._job / NAME):
             manifest.append(FileSplit(*row), due)
@@ -90,12 +90,12 @@ class Arrivals(FileSystemEventHandler):
             self._keep_watching(manifest)
         else:
             self.trouble = (
-                f"{printable(self._folder)} is no longer being watched because this host lost its "
-                "disk, including the list of files already received. Start a new stream."
+                f"{printable(self._folder)} is no longer being watched. The list of received files "
+                "was erased when this host lost its disk. Start a new stream."
             )
 
     def _keep_watching(self, manifest: StreamManifest) -> None:
-        """Start the watch, or restart it if the directory has been removed or replaced."""
+        """Start watching the directory, or start again if it has been removed or replaced."""
         if time.monotonic() < self._check_at:
             return
         self._check_at = time.monotonic() + RETRY_SECONDS
@@ -201,8 +201,8 @@ class Arrivals(FileSystemEventHandler):
     def _record(self, manifest: StreamManifest, earlier: dict[str, str]) -> bool:
         """Log new files and add them to the manifest. Return True if there were any.
 
-        ``earlier`` maps each path to its previous path, or to "" if the file was not renamed.
-        Raises OSError.
+        ``earlier`` maps each file's current path to its old path, or to "" if the file was not
+        renamed. Raises OSError if the log cannot be written.
         """
         files = [file for path in earlier if (file := self._inspect(path))]
         files = [file for file in files if not manifest.contains(file)]
@@ -224,7 +224,10 @@ class Arrivals(FileSystemEventHandler):
         return bool(files)
 
     def take_last(self, manifest: StreamManifest) -> None:
-        """Stop watching, add the remaining complete files and record the rest as skipped."""
+        """Stop watching the directory and add any remaining files to the manifest.
+
+        Files that are still being written are recorded as skipped.
+        """
         self.end()
         deadline = time.monotonic() + QUIET_SECONDS + RENAME_SECONDS
         while self._ready and time.monotonic() < deadline:
@@ -276,10 +279,10 @@ def _is_link(path: str) -> bool:
 
 
 def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
-    """Return the split number of the earlier input that was compressed into ``file``.
+    """If ``file`` is the compressed version of an earlier input, return that input's split number.
 
-    Returns 0 if ``file`` does not replace an earlier input. The match relies on tools such as gzip
-    preserving the mtime to the second.
+    Returns 0 if there is no such input or the original file still exists. Files are matched by name
+    and modification time, since tools such as gzip preserve the timestamp.
     """
     path = file.path.rpartition(".")[0]
     seq = manifest.latest(path) if file.compression in DECOMPRESSORS else 0

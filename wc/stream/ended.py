@@ -55,9 +55,9 @@ def revisable(folder: JobFolder) -> Manifest:
 
 
 def counted_from_ns(folder: JobFolder) -> int:
-    """Return the cutoff time in ns for detecting replaced files.
+    """Return the time when a job was planned or, for a stream, when it finished.
 
-    This is when the job was planned or, for a stream, when it finished.
+    This Unix timestamp, in nanoseconds, is used to detect input files that were replaced later.
     """
     if (spec := folder.spec()) and spec.stream:
         with suppress(FileNotFoundError):

@@ -47,10 +47,10 @@ class SplitsLost(Exception):
 
 
 class Injector(threading.Thread):
-    """A thread that enqueues a manifest's splits, resuming after the last one enqueued.
+    """A thread that adds a stream's splits to the queue on schedule.
 
-    When too much work is in flight, the thread waits. If ``drops_when_full`` is set, it drops
-    splits instead.
+    After a restart, it resumes where it left off. When too much work is in flight, it waits, or
+    drops splits if ``drops_when_full`` is set.
     """
 
     def __init__(
@@ -138,9 +138,9 @@ class Injector(threading.Thread):
         return inputs(self.high) - inputs(first), size(self.high) - size(first)
 
     def _inject(self) -> None:
-        """Send splits on schedule, resuming after the last one that the queue recorded.
+        """Send splits on schedule, resuming from the position stored in Redis.
 
-        If Redis has lost data, sending therefore resumes from an earlier split.
+        If Redis has rolled back, the lost splits are sent again.
         """
         status = self._home.job(self._job).status([self._origin]).origins[self._origin]
         settled = self._settled_before = self._settled()
@@ -209,8 +209,8 @@ class Injector(threading.Thread):
     def _ready(self, seq: int, inputs: float = inf, size: float = inf) -> list[DueSplit]:
         """Return a batch of splits that are due, starting at split number ``seq``.
 
-        The batch holds between 1 and CALL_SPLITS splits. ``inputs`` limits its number of inputs and
-        ``size`` limits its bytes, although the last split may take it over either limit.
+        Splits are added until the batch reaches CALL_SPLITS splits, ``inputs`` inputs or ``size``
+        bytes. The first split is always included.
         """
         now, manifest = time.time(), self._manifest
         ready: list[DueSplit] = []
@@ -223,7 +223,7 @@ class Injector(threading.Thread):
         return ready
 
     def _room(self) -> tuple[int, float]:
-        """Return how many more inputs and bytes may be in flight."""
+        """Return how much more can be sent before a limit is reached, as (inputs, bytes)."""
         if time.monotonic() - self._measured_at >= MEMORY_SECONDS:
             self._measure_memory()
         inputs, size = self._left()
@@ -245,7 +245,10 @@ class Injector(threading.Thread):
         return f"{plural(size, 'byte')} in flight" if size >= self._most_bytes else self._fullest
 
     def _measure_memory(self) -> None:
-        """Measure each Redis server's free memory and divide it equally among the hosts."""
+        """Work out how much more data this host can send without exhausting Redis's memory.
+
+        Each host gets an equal share of the free memory on the fullest server.
+        """
         settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
         self._memory_until, self._measured_at = inf, time.monotonic()
         for name, info in self._replicas.ask_all(lambda replica: replica.server()).items():

@@ -46,7 +46,7 @@ def read(job: Path) -> dict[str, str]:
 
 
 def as_dead(job: Path, host: str) -> dict[str, Any]:
-    """Format the skipped files like failed splits, so that they appear in job summaries.
+    """Return the skipped files in the same format as failed splits, for use in job summaries.
 
     The keys have the form HOST/DIRECTORY/FILE.
     """
@@ -57,12 +57,12 @@ def as_dead(job: Path, host: str) -> dict[str, Any]:
 
 
 def clear(job: Path) -> None:
-    """Clear the list of skipped files after an update has counted the whole directory."""
+    """Clear the list of skipped files after the job has been updated."""
     (job / NAME).unlink(missing_ok=True)
 
 
 class LeftOut:
-    """The list of files that a stream has skipped, stored in the directory ``job``."""
+    """The list of files that a stream has skipped, stored in the job directory."""
 
     def __init__(self, job: Path) -> None:
         self._job = job
@@ -72,7 +72,10 @@ class LeftOut:
         return path in self._reasons
 
     def note(self, path: str, reason: str) -> None:
-        """Record why a file was skipped. An empty reason clears the entry. Raises OSError."""
+        """Record why a file was skipped, or remove it from the list if ``reason`` is empty.
+
+        Raises OSError if the change cannot be saved.
+        """
         if self._reasons.get(path, "") == reason:
             return
         json_lines.append(self._job / NAME, [[path, reason]])

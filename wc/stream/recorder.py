@@ -1,7 +1,7 @@
-"""Record a job's metrics once per second in the job directory on each host.
+"""Sample a job's metrics once per second and save them in the host's job directory.
 
-The samples are used to draw timelines (faultline/runs/). Every job is recorded, even if no one is
-watching it or Redis is down.
+The samples are used to draw timelines (faultline/runs/). Recording is always on, and continues even
+while Redis is down.
 """
 
 from __future__ import annotations

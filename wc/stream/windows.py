@@ -74,8 +74,8 @@ class Windows:
     def close(self, status: JobStatus, away: Set[str]) -> bool:
         """Close every time window that has ended and has no outstanding splits.
 
-        Returns True once all windows are closed and stored on every replica, apart from the
-        unreachable replicas in ``away``. Raises Unavailable.
+        Returns True once all windows are closed and their results are stored on every reachable
+        replica. ``away`` lists the unreachable replicas. Raises Unavailable.
         """
         if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
             return False
@@ -87,10 +87,10 @@ class Windows:
         return True
 
     def close_until(self, status: JobStatus, until: float) -> None:
-        """Close elapsed windows while the directory is still being watched.
+        """Close the time windows that ended before the Unix time ``until``.
 
-        The manifest must include every file that arrived before the Unix time ``until``. Raises
-        Unavailable.
+        This is used while a stream is watching a directory. Every file that arrived before
+        ``until`` must already be in the manifest. Raises Unavailable.
         """
         now = until - self._begins
         self._length = now + self._seconds  # keep the current window open
@@ -128,7 +128,7 @@ class Windows:
         return self._first_open >= end
 
     def _closed_by_others(self, numbers: list[int]) -> set[int]:
-        """Return which of these windows are already stored, for example by another driver."""
+        """Return the windows in ``numbers`` that are already closed, possibly by another driver."""
         if len(numbers) > MAX_LOOKUPS:
             return self._store.window_numbers().intersection(numbers)
         found = zip(numbers, self._store.packed_windows(numbers), strict=True)
@@ -214,7 +214,7 @@ class Windows:
 
 
 def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
-    """Return the stream's length in seconds, based on when its last split is due.
+    """Return the stream's duration in seconds, based on the scheduled time of its last split.
 
     ``totals`` holds the final number of splits for each host that has finished sending.
     """
@@ -225,9 +225,10 @@ def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) 
 def open_windows(
     replicas: ReplicaSet, own: Replica, spec: JobSpec, folder: JobFolder, archive: Archive
 ) -> Windows | None:
-    """Create the window tracker for a job, or return None if it does not use windows.
+    """Create the object that tracks a stream's time windows.
 
-    Also returns None for a finished stream that has since been revised (wc/stream/ended.py).
+    Returns None if the job does not use windows, or if its files were updated or retracted after
+    the stream finished (wc/stream/ended.py).
     """
     if spec.stream is None or not spec.stream.window:
         return None

@@ -69,10 +69,11 @@ class Layout:
         return [within.replace('""', '"') + behind for within, behind in parts]
 
     def records(self, column: int, width: int) -> re.Pattern[str]:
-        """Return a pattern that skips blank lines and matches a record of up to ``width`` fields.
+        """Return a regular expression that matches the next record, skipping blank lines.
 
-        Groups 1 and 2 capture the quoted and unquoted parts of the field at index ``column``, if
-        present. If no record matches, group 3 captures the rest of the text.
+        The record can have up to ``width`` fields. For the field at index ``column``, group 1
+        captures the quoted part and group 2 captures the unquoted part. If no record matches, group
+        3 captures the rest of the text.
         """
         field, sign = self._field, self._next
         rest = f"(?:{sign}{field}){{0,{width - column - 1}}}"
@@ -134,7 +135,7 @@ def find_plain_header(text: str) -> Header | None:
 
 
 def _read_line(text: str, start: int, separator: str, padded: bool = False) -> Header | None:
-    """Parse the first line as a header and detect its layout, or return None if incomplete."""
+    """Parse the first line as a CSV header. Return None if the line is incomplete."""
     any_end = _layout(separator, "", padded)
     line = any_end.record.match(text, start)
     if line is None:

@@ -44,8 +44,8 @@ _UNIT_BYTES = 4
 def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
     """Find the first word boundary at or after byte `x` in a file of `size` bytes.
 
-    Yields the position reached as the search advances. The last value is the boundary itself. This
-    lets the caller start reading a long word before its end has been found.
+    The current position is yielded as the search advances, so the caller can start reading a long
+    word before its end has been found. The last value yielded is the boundary.
     """
     if x <= 0 or x >= size:
         yield 0 if x <= 0 else size
@@ -60,9 +60,9 @@ def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
 
 
 def _unit_boundary(data: bytes, x: int) -> int:
-    """Return the first character boundary at or after offset `x`, which is at most 4.
+    """Return the first character boundary at or after offset `x`.
 
-    An invalid UTF-8 sequence is treated as one character.
+    `x` must be at most 4. An invalid UTF-8 sequence is treated as one character.
     """
     for lead in range(x, max(x - _UNIT_BYTES, -1), -1):
         if not 0x80 <= data[lead] <= 0xBF:

@@ -68,7 +68,7 @@ class Tokenizer:
 
 
 class Whitespace(Generic[AnyStr]):
-    """An incremental `str.split()`. Given bytes, it only splits on ASCII whitespace."""
+    """An incremental version of `str.split()`. Byte strings are split on ASCII whitespace only."""
 
     def __init__(self) -> None:
         self._fragments: list[AnyStr] = []  # the unfinished word from earlier chunks
@@ -83,7 +83,7 @@ class Whitespace(Generic[AnyStr]):
         return self._complete([], False, False)
 
     def _complete(self, runs: list[AnyStr], continues: bool, open_ended: bool) -> list[AnyStr]:
-        """Return the words that a chunk completes, including one carried over from earlier.
+        """Return the words that end in this chunk, including any that started in an earlier chunk.
 
         `runs` holds the chunk's words and word fragments. `continues` is True if the chunk starts
         mid-word. `open_ended` is True if it ends mid-word, in which case the last fragment is kept
@@ -191,9 +191,9 @@ class _KnownLetters(_MarkedLetters):
     def _lower(word: str, /) -> str:
         """Lowercase a word, handling the Greek letter sigma consistently.
 
-        The final form of sigma is used only at the end of a word with more than one letter.
-        `str.lower` chooses the form from the case properties of neighboring characters, and those
-        properties vary between Unicode versions.
+        Sigma has a special word-final form, and `str.lower` may choose a different form depending
+        on the Unicode version. Here, the final form is used only at the end of a word with more
+        than one letter.
         """
         if "\u03a3" in word:
             word = re.sub("(?<=.)\u03a3$", "\u03c2", word).replace("\u03a3", "\u03c3")

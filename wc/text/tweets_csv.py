@@ -35,7 +35,7 @@ MISSING = frozenset(
 
 
 class Tweets:
-    """An incremental tokenizer for one CSV file, which must be fed from the beginning."""
+    """An incremental tokenizer for a CSV file. Input must start at the beginning of the file."""
 
     def __init__(self, find: Callable[[str], Header | None] = find_header) -> None:
         self._find = find

@@ -1,9 +1,9 @@
 """Export a replica's jobs to a state file (wc/transfer/records.py).
 
 The replica can stay in use during an export. Its sets of applied and retracted splits only grow, so
-at worst the file is missing the latest changes. Only the compacted counts and their metadata have
-to be read consistently. If a split is compacted before it has been exported, the new compacted
-counts are written as well. Readers merge the old and new versions in order.
+at worst the file is missing the latest changes. However, the compacted counts must match their
+metadata. If compaction runs during the export, the file may contain both the old and the new
+compacted counts, which readers merge in order.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class _Origin:
         self._written = bytearray()  # dots that are in the file
 
     def write(self) -> int:
-        """Write this share of the job to the file and return the number of splits exported."""
+        """Write the host's splits to the state file and return how many were exported."""
         job, origin = self._job, self._origin
         self._write_metadata()
         for _ in range(TRIES):

@@ -76,7 +76,10 @@ def merge_file(
 
 
 def _records(path: Path, job: str, seen: list[str]) -> Iterator[Record]:
-    """Yield the records for ``job`` (or all jobs), appending every job name found to ``seen``."""
+    """Yield the records for ``job``, or for all jobs if ``job`` is empty.
+
+    The name of every job in the file is appended to ``seen``.
+    """
     for record in read(path):
         if isinstance(record, JobRecord):
             seen.append(record.job)

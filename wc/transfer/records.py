@@ -34,7 +34,7 @@ class JobRecord(NamedTuple):
 
 
 class Seal(NamedTuple):
-    """The final numbers of splits and retractions in one revision of a host's manifest."""
+    """Records how many splits a host's manifest contains and how many of them are retracted."""
 
     job: str
     origin: str
@@ -52,7 +52,7 @@ class ManifestCopy(NamedTuple):
 
     @property
     def revision(self) -> int:
-        """The manifest's revision. Raises ManifestError."""
+        """The manifest's revision number. Raises ManifestError if the manifest is invalid."""
         return manifest_file.unpack(self.packed).revision
 
 

@@ -35,7 +35,7 @@ class StateError(ValueError):
 
 
 class Writer:
-    """A writer for a new state file, which only becomes valid once ``finish`` is called.
+    """Writes a new state file. The file is not valid until ``finish`` has been called.
 
     Methods raise sqlite3.Error on failure.
     """
@@ -113,12 +113,13 @@ def _validate(db: sqlite3.Connection, tables: Tables) -> None:
             raise damaged(f"SQLite's integrity check failed: {finding}")
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
     if schema != _schema(tables):
-        raise damaged("Its tables do not match the expected schema.")
+        raise damaged("The tables in the file do not match the expected schema.")
     totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
     for written, actual in zip_longest(_select(db, "sums"), totals):
         if written != actual:
             raise damaged(
-                f"The table name, row count and checksum should be {written}, but are {actual}."
+                "A table failed verification. Its name, row count and checksum "
+                f"should be {written}, but are {actual}."
             )
 
 

@@ -1,4 +1,4 @@
-"""Run the serial count (wc/verify/serial_count.py) in parallel on all cores.
+"""Run the reference word count (wc/verify/serial_count.py) in parallel on all cores.
 
 The files are divided between this process and several helper processes. Helpers are spawned rather
 than forked, because storage clients are not fork-safe. Each helper reads its file list from stdin,
@@ -39,9 +39,9 @@ PART_BYTES = 4 << 20
 def count(
     files: Sequence[tuple[Part, int]], tokenizer: str, errors: str, folder: Path, progress: Progress
 ) -> Counter[str]:
-    """Count the words in a list of (file, size) pairs, using ``folder`` for temporary files.
+    """Count the words in ``files``, which is a list of (file, size) pairs.
 
-    Raises OSError or ValueError.
+    Temporary files are written to ``folder``. Raises OSError or ValueError.
     """
     own, *others = _shares(files, tokenizer)
     done, lock = [0] * (1 + len(others)), Lock()
@@ -65,7 +65,7 @@ def count(
 
 
 def reason(error: Exception) -> str:
-    """Format an exception together with its notes, which identify the file."""
+    """Format an exception, including any attached notes about which file caused it."""
     return " ".join(map(sentence, [error, *getattr(error, "__notes__", [])]))
 
 
@@ -93,7 +93,10 @@ def _shares(files: Sequence[tuple[Part, int]], tokenizer: str) -> list[list[Part
 def _helper(
     share: list[Part], tokenizer: str, errors: str, folder: Path
 ) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
-    """Start a helper process, yield it along with its output file, and kill it on exit."""
+    """Run a helper process for the duration of a `with` block.
+
+    Yields the process and its output file.
+    """
     with TemporaryFile(dir=folder) as request, TemporaryFile(dir=folder) as table:
         request.write(json.dumps([share, tokenizer, errors, str(folder)]).encode())
         request.seek(0)
@@ -106,7 +109,7 @@ def _helper(
 
 
 def _follow(helper: subprocess.Popen[bytes], progress: Progress) -> None:
-    """Forward a helper's progress until it exits. Raises ValueError if it fails."""
+    """Report a helper process's progress until it exits. Raises ValueError if the helper fails."""
     last = ""
     with helper:
         for line in helper.stderr or ():

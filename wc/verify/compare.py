@@ -179,7 +179,10 @@ def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> 
 def _without_differences(
     store: ResultStore, spec: JobSpec, table: Iterable[word_table.Columns]
 ) -> dict[str, Any] | None:
-    """Return the same result as `compare` if all counts match, or None otherwise."""
+    """Check quickly for the common case in which all counts match.
+
+    Returns a result in the same format as `compare`, or None if a full comparison is needed.
+    """
     merged = _merged(store, spec) if spec.has_deltas else None
     published = dict(store.published())
     # If the set is full and its counts are correct, words below its minimum can be ignored.
@@ -214,5 +217,5 @@ def _most_frequent(counts: Mapping[str, int], limit: int) -> dict[str, int]:
 
 
 def read_expected(path: Path) -> Counter[str]:
-    """Read the expected counts, which the controller merged from all hosts' recounts."""
+    """Read the file of expected counts, which combines the recounts from all hosts."""
     return Counter(json.loads(path.read_bytes()))

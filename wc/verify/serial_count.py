@@ -43,7 +43,7 @@ REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
 
 
 class Part(NamedTuple):
-    """A file or a byte range within it. If `marked` is set, a byte order mark is skipped."""
+    """All or part of a file. `marked` is True if there is a byte order mark to skip."""
 
     path: str
     marked: bool = False
@@ -89,7 +89,10 @@ def count_parts(
     progress: Progress | None = None,
     open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
 ) -> Counter[str]:
-    """Return the combined word counts for several parts. Raises the same errors as `count_file`."""
+    """Return the combined word counts for several files or parts of files.
+
+    Raises the same errors as `count_file`.
+    """
     if tokenizer not in _COUNTERS:
         raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
     add, apply_rules = _COUNTERS[tokenizer]
@@ -143,7 +146,7 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
 
 
 def _content(disk: BufferedReader, part: Part) -> BufferedReader:
-    """Return a reader for a part's decompressed content."""
+    """Return a reader for all or part of a file, decompressing it if necessary."""
     if part.start or part.end is not None:
         disk.seek(part.start)
         return disk if part.end is None else BufferedReader(_Chunks(_until(disk, part.end)))
@@ -168,7 +171,7 @@ def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
 
 
 def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
-    """Decompress each stream in a file in turn, skipping any padding."""
+    """Decompress a file that may contain several concatenated streams, skipping any padding."""
     while data := disk.read(CHUNK):
         while data := data.lstrip(b"\0\t\n\r\x1a "):
             stream = DECOMPRESSORS[kind]()

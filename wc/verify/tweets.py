@@ -132,7 +132,7 @@ def _detect_dialect(begin: str) -> _Dialect:
 def _records(  # noqa: PLR0912  # a state machine is a list of cases
     characters: Iterable[str], dialect: _Dialect
 ) -> Iterator[list[str]]:
-    """Yield CSV records, following the rules of the pandas C parser with a fixed line ending."""
+    """Yield CSV records, parsed as pandas would parse them with an explicit line terminator."""
     record: list[str] = []
     field = ""
     newline = dialect.line_end[-1:]

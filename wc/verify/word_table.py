@@ -1,7 +1,7 @@
 """A streaming file format for word counts.
 
 Each line is JSON of the form [[word, ...], [count, ...]], and each word appears only once. Readers
-can work line by line instead of building a large dictionary, which would dominate time and memory.
+can work line by line, which avoids the time and memory needed to build a large dictionary.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ def lines(counts: Mapping[str, int]) -> Iterator[bytes]:
 
 
 def columns(table: Iterable[bytes]) -> Iterator[Columns]:
-    """Decode a table's lines. Raises ValueError."""
+    """Decode each line of a table into (words, counts). Raises ValueError if a line is invalid."""
     return map(msgspec.json.Decoder(Columns).decode, table)
 
 
 def add(counts: Counter[str], table: Iterable[bytes]) -> Counter[str]:
-    """Add a table to ``counts`` in place, and return ``counts``."""
+    """Add the word counts in ``table`` to ``counts`` in place, and return ``counts``."""
     for words, numbers in columns(table):
         for word, number in zip(words, numbers, strict=True):
             counts[word] = counts.get(word, 0) + number

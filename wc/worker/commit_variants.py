@@ -37,7 +37,10 @@ class Deltas:
         spec: JobSpec,
         pieces: Iterable[bytes],
     ) -> bytes:
-        """Count a split and return its delta. May raise kernel errors or SplitAbandoned."""
+        """Count the words in a split and return the encoded counts.
+
+        SplitAbandoned and any errors from the counting code are propagated.
+        """
         return kernel.count(pieces, spec.rule, spec.errors)
 
     def commit(
@@ -96,7 +99,7 @@ class PerWord(Deltas):
 
 
 def variants(crash: CrashPoints) -> dict[str, Deltas]:
-    """Return the commit variants, keyed by the names used in job specifications."""
+    """Return the available commit strategies, keyed by the names used in job specifications."""
     return {
         "delta": Deltas(crash),
         "fcall": OneCall(crash),

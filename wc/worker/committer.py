@@ -1,8 +1,8 @@
 """Commit counted splits to all replicas in parallel.
 
-A commit succeeds once ``write_quorum`` replicas have acknowledged it, and repair updates the rest.
-While a worker is waiting for a quorum, it logs the reason and reports it to the driver through the
-job directory.
+A commit succeeds once ``write_quorum`` replicas have acknowledged it. The other replicas are
+repaired later. If a worker cannot reach a quorum, it logs the reason and notifies the driver
+through a file in the job directory.
 """
 
 from __future__ import annotations
@@ -57,11 +57,11 @@ class Committer:
         write_quorum: int,
         variant: Deltas,
     ) -> list[bool]:
-        """Commit splits from one queue, waiting indefinitely for ``write_quorum`` replicas.
+        """Commit splits from one queue, and block until ``write_quorum`` replicas acknowledge them.
 
         Returns one flag per split, which is True if the split had not been committed before. The
-        flags come from the replica that holds the queue. If it did not respond, they come from
-        another replica.
+        flags come from the replica that holds the queue or, failing that, from any replica that
+        responded.
 
         A write that times out may or may not have succeeded, so it is resent. This is safe because
         commits are idempotent, unless the job uses a non-atomic commit variant. Raises

@@ -89,9 +89,10 @@ class Pieces(Protocol):
 def count_split(
     spec: JobSpec, claim: Claim, worker: str, pieces: Pieces, count: Callable[[], bytes]
 ) -> bytes | Failure:
-    """Call ``count`` and return the split's delta, or a Failure if it raises an exception.
+    """Count a split and return its encoded counts, or a Failure if an error occurs.
 
-    ``count`` is expected to read from ``pieces``. SplitAbandoned is propagated to the caller.
+    The ``count`` callback does the counting and must read its input from ``pieces``. SplitAbandoned
+    is propagated to the caller.
     """
     split = claim.split
     try:
@@ -156,6 +157,6 @@ def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
 def _affected_files(split: SharedSplit) -> str:
     """Explain that the other files in a failed split were not counted either."""
     return (
-        f"This also blocks {plural(split.file_count - 1, 'other file')} in the same split until "
-        "you fix the file or remove it with `fab retract`."
+        f"This file also prevents {plural(split.file_count - 1, 'other file')} in the same split "
+        "from being counted. Fix it, or remove it with `fab retract`."
     )

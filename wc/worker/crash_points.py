@@ -76,10 +76,7 @@ class CrashPoints:
         return self._at == name
 
     def at(self, name: str) -> None:
-        """Kill this process if the crash point ``name`` is enabled.
-
-        The crash happens at random, with the configured probability.
-        """
+        """Kill this process with the configured probability if crash point ``name`` is enabled."""
         if self._at == name and self._random.random() < self._probability:
             # Let only one thread through. RepeatFilter would drop a second thread's warning, so
             # that thread could kill the process before the first warning is written.

@@ -71,10 +71,10 @@ class Worker:
         self._stepper.wait()
 
     def accepts_job(self, spec: JobSpec) -> bool:
-        """Return True if this worker should work on the job.
+        """Return True if this worker is allowed to process the job.
 
-        A job can be restricted to specific workers. While one of those workers is on an unreachable
-        host, the restriction is lifted, because the job might otherwise never finish.
+        A job can be restricted to specific workers. If any of them is on an unreachable host, the
+        restriction is ignored so that the job can still finish.
         """
         if not spec.workers or self._place in spec.workers:
             return True

@@ -1,7 +1,7 @@
-"""Find claimed splits that a replica already has, because copying is cheaper than recounting.
+"""Avoid recounting splits whose counts can be copied from a replica.
 
-A worker checks every reachable replica before it counts a split. When Redis loses recent writes,
-its queue hands out old splits again, and this check catches most of them.
+When Redis loses recent writes, its queue hands out splits that were already counted. Workers detect
+most of these splits by checking every reachable replica before they start counting.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ def known_deltas(
 ) -> tuple[dict[int, bytes], set[int]]:
     """Find out which of the claimed splits do not have to be counted.
 
-    Returns the counts that could be copied from a replica, and the set of splits to skip entirely.
-    Retracted and compacted splits are always skipped. If ``fetch`` is false, nothing is copied, and
-    every split that is already on a replica is skipped.
+    Returns the counts that were copied from replicas, and the set of splits to skip. Retracted and
+    compacted splits are always skipped. If ``fetch`` is false, splits found on a replica are
+    skipped instead of copied.
 
     Splits are identified by sequence number, so all claims must come from the same queue.
     """

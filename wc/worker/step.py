@@ -51,8 +51,8 @@ Request = Callable[[WorkQueue], list[Claim]]
 class Batch(NamedTuple):
     """Counted splits that are waiting to be committed.
 
-    The parallel lists hold each split's claim, delta and CPU time, and whether the delta was copied
-    from a replica.
+    Each list has one item per split. Together they give the split's claim, its counts, the CPU time
+    used, and whether the counts were copied from a replica.
     """
 
     claims: list[Claim]
@@ -62,7 +62,7 @@ class Batch(NamedTuple):
 
 
 class Stepper:
-    """Processes batches for one worker. ``name`` identifies the worker in its leases."""
+    """Claims, counts and commits batches of splits for the worker called ``name``."""
 
     def __init__(
         self,
@@ -139,14 +139,14 @@ class Stepper:
         return []
 
     def _requests(self, spec: JobSpec) -> Iterator[tuple[Replica, Request]]:
-        """Yield the requests that the worker can make to claim splits, best first.
+        """Yield requests for claiming splits, in order of preference.
 
         The worker first looks for new splits and expired leases on its own host. If the input files
         are shared, it then tries the other hosts. As a last resort, it runs a speculative copy of a
         straggler.
 
-        A stream wakes its workers very often, so they usually check only the local queue. They run
-        the full search every SEARCH_SECONDS, or after claiming a full batch.
+        During a stream, workers look for splits very often, so they usually check only the local
+        queue. They run the full search every SEARCH_SECONDS, or after claiming a full batch.
         """
         host, limit = self._config.host, self._config.max_deliveries
         lease_ms = int(self._config.lease_seconds * 1000)

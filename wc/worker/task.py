@@ -1,7 +1,8 @@
-"""Run each map or reduce task in its own process, in case the app hangs, crashes or leaks.
+"""Run each map or reduce task in its own process.
 
-The process runs wc/worker/task_process.py as the worker user. It is started by multiprocessing's
-fork server, which preloads the modules that tasks need.
+This protects the worker from apps that hang, crash or leak memory. The process runs
+wc/worker/task_process.py as the worker user. It is started by the `multiprocessing` fork server,
+which preloads the modules that tasks need.
 """
 
 from __future__ import annotations
@@ -40,10 +41,11 @@ _context.set_forkserver_preload([task_process.__name__])
 
 
 class Task:
-    """Adapts a map or reduce task to the Pieces interface that split readers use.
+    """Wraps a map or reduce task in the ``Pieces`` interface, so a worker can treat it as a split.
 
-    It yields empty chunks until the task is done. A failed task is retried immediately on this host
-    and then on each of the other hosts, for a total of about ``max_deliveries`` attempts.
+    Iterating over this object runs the task and yields empty chunks until it is done. A failed task
+    is retried immediately on this host and then on each of the other hosts, for a total of about
+    ``max_deliveries`` attempts.
     """
 
     def __init__(self, spec: JobSpec, claim: Claim, replicas: ReplicaSet, config: Config) -> None:
@@ -69,26 +71,27 @@ class Task:
         self._pieces.close()
 
     def counters(self, pieces: Iterable[bytes]) -> bytes:
-        """Run the task and return its counters as a delta.
+        """Run the task to completion and return its encoded counters.
 
-        ``pieces`` is this task's iterator, wrapped by the caller to check the lease.
+        The task is run by consuming ``pieces``, which lets the caller interrupt it if the worker
+        loses its lease.
         """
         for _ in pieces:
             pass
         return delta.pack(self._counted)
 
     def _job_and_task(self) -> tuple[MapReduceJob, str | int]:
-        """Return the map-reduce job, and either the map task's name or the reduce task's number."""
+        """Return (job, task), where ``task`` is a map task's name or a reduce task's number."""
         if self._tasks.kind == "map":
             return job_of(self._tasks, {self._name: self._split}), self._name
         number = int(re.sub(r".*\D", "", self.path))
         return job_of(self._tasks, splits_of(self._tasks.maps, self._replicas)), number
 
     def _is_obsolete(self) -> bool:
-        """Return True if the job already completed and its intermediate files were removed.
+        """Return True if the job has already finished and its intermediate files have been removed.
 
-        A task can be queued again if Redis loses its counters after the job completes. The output
-        is unaffected, so the task does not have to be rerun.
+        If Redis loses data after a job finishes, a completed task may be queued again. The job's
+        output is unaffected, so the task does not have to be rerun.
         """
         if os.path.exists(self._tasks.folder):
             return False
@@ -112,7 +115,7 @@ class Task:
                 log.warning("task failed, retrying: %s", error)
 
     def _run_once(self, job: MapReduceJob, task: str | int) -> Generator[bytes, None, None]:
-        """Run the task once. Raises TaskFailed."""
+        """Run the task once, raising TaskFailed if it fails."""
         receiver, sender = _context.Pipe(duplex=False)
         process = _context.Process(
             target=task_process.run, args=(job, task, str(self._log), sender)

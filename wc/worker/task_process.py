@@ -30,9 +30,9 @@ EXPECTED_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
 def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> None:
     """Run a map task if ``task`` is a name, or a reduce task if it is a number.
 
-    Messages go to the worker through ``sender``. If the split consists of several small files, each
-    path is sent before the file is read. The final message is [counters] on success, or [{},
-    reason] on failure.
+    The result is sent to the worker through ``sender``, as [counters] on success or [{}, reason] on
+    failure. If the split consists of several small files, each file's path is also sent just before
+    the file is read.
     """
     os.setpgid(0, 0)
     gc.set_threshold(100_000)  # most objects live until the task finishes, so collect rarely

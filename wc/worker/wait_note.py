@@ -1,4 +1,4 @@
-"""Tell the driver why a worker is waiting, through a file in the job directory."""
+"""Use a file in the job directory to tell the driver why a worker is waiting."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class WaitNote:
         self._written: dict[str, tuple[str, float]] = {}  # job -> reason, monotonic seconds
 
     def write(self, job: str, reason: str) -> None:
-        """Record why the worker is waiting. An empty reason means that it has resumed."""
+        """Record why the worker is waiting. Pass an empty ``reason`` when the wait is over."""
         known, at = self._written.get(job, ("", 0.0))
         if reason == known and (not reason or time.monotonic() - at < REPEAT_SECONDS):
             return

@@ -1,12 +1,12 @@
 """Compact each host's per-split counts into a single sum, called the base.
 
-Only splits that every replica holds are compacted. Compaction makes a replica's memory use depend
-on the vocabulary size rather than the number of splits. Replicas can compact up to different points
-without affecting counts or digests.
+A split is compacted only after it has reached every replica. After compaction, memory use depends
+on the vocabulary size rather than the number of splits. Replicas do not have to compact at the same
+pace, because compaction does not change counts or digests.
 
-In this module, each driver compacts and archives the splits from all hosts on its own replica.
-Streams require this because any driver may have to compute the totals for a time window. For other
-jobs, the drivers share the work (see shared_compaction.py).
+With this module, each driver compacts and archives every host's splits, but only on its local
+replica. Streams require this because any driver may have to compute the totals for a time window.
+For other jobs, the drivers share the work (see shared_compaction.py).
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ def compact(
     *,
     drops_when_full: bool = False,
 ) -> int | None:
-    """Compact fully replicated splits on ``own``, and return how many were compacted.
+    """Compact the fully replicated splits on the local replica, ``own``.
 
-    If any replica is unreachable, stop and return None, because repairing that replica may require
-    the uncompacted counts. Set ``drops_when_full`` if the job can drop splits without counting
-    them.
+    Returns the number of splits compacted. If any replica is unreachable, this stops and returns
+    None, because the uncompacted counts may be needed to repair that replica. Set
+    ``drops_when_full`` if the job drops splits when it is overloaded.
 
     Raises Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
@@ -64,7 +64,8 @@ def compact(
 def _apply_dropped(replicas: ReplicaSet, job: str, origin: str) -> None:
     """Store empty counts for dropped splits, because compaction cannot skip over gaps.
 
-    This only affects splits that every replica has retracted. No worker will count those splits.
+    This is only done once a split has been retracted on every replica, which guarantees that no
+    worker will count it.
     """
     answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
     if len(answers) < len(replicas.all):

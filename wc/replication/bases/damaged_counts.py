@@ -41,7 +41,10 @@ def remove_damaged(store: ResultStore, job: str, origins: Sequence[str]) -> int:
 def verified_deltas(
     store: ResultStore, job: str, origin: str, seqs: Sequence[int]
 ) -> list[bytes | None]:
-    """Fetch stored deltas, deleting any corrupt ones and returning None in their place."""
+    """Fetch the stored counts for the given splits and verify their checksums.
+
+    Corrupt counts are deleted, and None is returned in their place.
+    """
     deltas = store.stored_deltas(origin, seqs)
     found = zip(seqs, deltas, strict=True)
     if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
@@ -50,9 +53,10 @@ def verified_deltas(
 
 
 def verified_base(store: ResultStore, job: str, origin: str) -> tuple[DotSets, bytes | None]:
-    """Fetch the DotSets and the compacted counts for one host's splits.
+    """Fetch a host's compacted counts and verify their checksum.
 
-    If the counts are corrupt, they are deleted and None is returned in their place.
+    Returns a (``DotSets``, counts) pair. Corrupt counts are deleted, and None is returned in their
+    place.
     """
     dots, base = store.base(origin)
     if base is not None and is_damaged(base):

@@ -35,7 +35,7 @@ class Archive:
         self._path = folder / NAME
 
     def add(self, origin: str, deltas: Iterable[tuple[int, bytes]]) -> None:
-        """Durably store deltas in their current encoding, skipping any that are corrupt."""
+        """Write deltas to disk without re-encoding them. Corrupt deltas are skipped."""
         if not self._path.parent.is_dir():
             raise FileNotFoundError(f"The job directory {self._path.parent} does not exist.")
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:

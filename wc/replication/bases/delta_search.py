@@ -14,9 +14,9 @@ from wc.replication.bases.delta_archive import Archive
 def search_deltas(
     replicas: Iterable[Replica], job: str, origin: str, seqs: list[int], archive: Archive | None
 ) -> dict[int, bytes]:
-    """Look up deltas in the archive and then on the replicas, skipping unreachable ones.
+    """Look up deltas in the archive, falling back to the reachable replicas.
 
-    Return the deltas that were found, keyed by sequence number.
+    Returns the deltas that were found, keyed by sequence number.
     """
     deltas = archive.get(origin, seqs) if archive is not None and seqs else {}
     for replica in replicas:
@@ -30,10 +30,10 @@ def search_deltas(
 def unretractable_splits(
     replicas: ReplicaSet, job: str, origin: str, seqs: list[int], archive: Archive
 ) -> list[int]:
-    """Return the splits that this host cannot retract because their deltas are unavailable.
+    """Return the splits that this host cannot retract because their counts are unavailable.
 
-    These splits have been compacted, and their deltas are neither on a replica nor in this host's
-    archive.
+    This happens when a split has been compacted and its original counts are neither on a replica
+    nor in this host's archive.
     """
     answers = replicas.ask_all(lambda replica: replica.job(job).dot_sets(origin))
     through = max((dots.through for dots in answers.values()), default=0)

@@ -46,7 +46,7 @@ class NextBase:
             self._tally.add(base)
 
     def advance(self, through: int, excluded: bytes) -> None:
-        """Extend the sum up to split number ``through``, archiving each split on the way.
+        """Add the splits up to number ``through`` to the sum, and archive their counts.
 
         Splits in ``excluded`` are left out of the sum, or subtracted if they were added earlier.
         Raises BaseChanged or DeltaError. Errors from the archive or the replica are propagated.
@@ -73,7 +73,7 @@ class NextBase:
         self.through, self.excluded = through, excluded
 
     def pack(self) -> bytes:
-        """Return the sum as a delta. Raises BaseTooLarge if it would not fit in Redis."""
+        """Serialize the combined counts. Raises BaseTooLarge if they would not fit in Redis."""
         packed = self._tally.pack()
         if len(packed) > LARGEST_VALUE:
             raise BaseTooLarge(

@@ -1,9 +1,9 @@
 """Divide compaction among a job's drivers so that each split is only summed once.
 
 Each driver adds up the counts of its own splits and installs the sum (the base) on every replica.
-The original counts are archived both on that driver's host and on the next host in the job, called
-its *keeper*. The keeper uses its own replica to record how many splits it has archived, along with
-their digest. A split is never compacted before the keeper has archived it.
+The original counts are archived on the driver's host and backed up on a second host, called the
+*keeper*. The keeper records its progress and a digest of the backup in its local replica. A split
+is never compacted until the keeper has archived it.
 """
 
 from __future__ import annotations
@@ -48,9 +48,10 @@ class SharedCompaction:
         self._next: NextBase | None = None
 
     def keep(self) -> None:
-        """Archive a backup of another host's per-split counts, and record the progress.
+        """Back up the per-split counts of the host named by ``self.kept``.
 
-        ``kept`` names that host. Only splits that every replica holds are archived.
+        A split is archived only after it has reached every replica. Progress is recorded so that
+        the other host knows which splits are safe to compact.
         """
         store, origin = self._store, self.kept
         if origin == self._origin or not (answers := self._dot_sets(origin)):
@@ -71,13 +72,12 @@ class SharedCompaction:
             store.note_archived(origin, through, digest)
 
     def fold(self, least: int | None = None) -> int | None:
-        """Compact this host's splits, up to the last one that its backup host has archived.
+        """Compact this host's splits once they have been backed up on another host.
 
-        The result is installed on all replicas once the number of newly compacted splits reaches
-        ``least``. If ``least`` is None, nothing happens until the backup host (the keeper) has
-        fully caught up.
+        ``least`` is the minimum number of new splits needed before the result is written to the
+        replicas. If it is None, compaction is postponed until the backup is up to date.
 
-        Returns the number of splits compacted, or None if the result was not installed. Raises
+        Returns the number of splits compacted, or None if the result was not written. Raises
         BaseChanged if the replicas must be repaired first.
         """
         if not (answers := self._dot_sets(self._origin)):
@@ -110,7 +110,7 @@ class SharedCompaction:
         self._next = None
 
     def _dot_sets(self, origin: str) -> dict[str, DotSets]:
-        """Ask every replica which splits it holds from the host ``origin``.
+        """Ask every replica for its list of splits from the host ``origin``.
 
         Returns {} if any replica is unreachable.
         """
@@ -139,9 +139,9 @@ class SharedCompaction:
         return base
 
     def _install(self, base: NextBase, names: list[str]) -> None:
-        """Install the compacted counts on the named replicas.
+        """Write the compacted counts to the named replicas.
 
-        Raises BaseChanged unless all replicas agree with those counts.
+        Raises BaseChanged if any replica has different counts for the same splits.
         """
         stores = {replica.name: replica.job(self._job) for replica in self._replicas.all}
         states = {name: store.digest(self._origin) for name, store in stores.items()}
@@ -174,10 +174,10 @@ class SharedCompaction:
         return digest
 
     def _restart(self) -> NoReturn:
-        """Discard the archiving and compaction progress made since the last compaction.
+        """Abandon the current compaction, reset the backup's progress and raise BaseChanged.
 
-        This is necessary when a recount changes a split's counts after they were archived or added
-        to the sum. Always raises BaseChanged.
+        This is necessary when a split that was already archived or summed is recounted with a
+        different result.
         """
         self._next = None
         self._keeper.job(self._job).forget_archived(self._origin)
