@@ -1,4 +1,4 @@
-"""Build an inverted index that maps each word to the files that contain it."""
+"""Build an inverted index, which lists the files that each word appears in."""
 
 import re
 from itertools import groupby

@@ -1,6 +1,6 @@
 """Join two tab-separated inputs on their first field.
 
-Files whose names contain the string passed as `left` form the left side of the join.
+A file is on the left side of the join if its name contains the `left` string.
 """
 
 import os

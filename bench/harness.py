@@ -92,9 +92,8 @@ def folder() -> Iterator[Path]:
 def ratios(values: Sequence[float], base: Sequence[float]) -> dict[str, float]:
     """Compare the timings in ``values`` with the baseline timings in ``base``.
 
-    Return the ratio of their medians, and the lowest and highest ratio in any one round. Cases in
-    the same round run under similar conditions, so their ratios vary less than their absolute
-    times.
+    Return the ratio of the two medians, followed by the lowest and highest per-round ratios.
+    Timings are paired by round because they were taken under similar conditions.
     """
     pairs = [value / reference for value, reference in zip(values, base, strict=True)]
     return {

@@ -1,4 +1,4 @@
-"""Measure the peak combined memory use of a group of processes by sampling.
+"""Sample the total memory use of a group of processes to find its peak.
 
 We use the proportional set size (PSS), which divides each shared page among the processes that use
 it so that nothing is counted twice. If PSS is unavailable, we fall back to USS and then RSS.

@@ -27,7 +27,7 @@ def enter(group: str) -> bool:
         hierarchy().enter(group, os.getpid())
     except (GroupError, OSError) as error:
         sys.stderr.write(
-            f"This process runs outside its cgroup and cannot be slowed down. {error}\n"
+            f"This process failed to join its cgroup, so it cannot be slowed down. {error}\n"
         )
         sys.stderr.flush()
         return False

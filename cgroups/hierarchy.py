@@ -86,7 +86,7 @@ class Hierarchy(ABC):
         return self._pids(self.path(group))
 
     def throttled(self, group: str) -> int:
-        """Return the total number of periods in which the group was throttled."""
+        """Return how many times the group has been throttled."""
         rows = (line.split() for line in self._read(self.path(group) / "cpu.stat").splitlines())
         return next((int(row[1]) for row in rows if row[0] == "nr_throttled"), 0)
 

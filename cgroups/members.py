@@ -45,7 +45,7 @@ def cpu_ns(group: list[Process]) -> int:
 def resume(process: Process) -> None:
     """Resume a process that we stopped, unless another program has also stopped it.
 
-    A second SIGSTOP can be detected because the kernel keeps it pending until the process resumes.
+    We can detect the other program's SIGSTOP because it stays pending while the process is stopped.
     """
     is_stopped = processes.look(process.pid).state == "T"
     if not (is_stopped and processes.has_signal(process.pid, "ShdPnd", signal.SIGSTOP)):

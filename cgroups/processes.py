@@ -40,7 +40,7 @@ class Process(NamedTuple):
         return self.state not in GONE or self.threads > 1
 
     def send(self, number: signal.Signals) -> None:
-        """Signal this process. Do nothing if it has exited, even if its ID has been reused."""
+        """Send a signal if the process is still running. This is safe against PID reuse."""
         try:
             handle = os.pidfd_open(self.pid)
         except (AttributeError, OSError):  # no pidfd support, or the process has exited
@@ -66,7 +66,10 @@ def look(pid: int) -> Process:
 
 
 def find(pid: int, start: int) -> Process:
-    """Look up a process by PID and start time. If the PID was reused, report it as dead."""
+    """Look up a process by PID and start time.
+
+    The process is reported as dead if its PID now belongs to another process.
+    """
     process = look(pid)
     return process if process.start == start else Process(pid)
 

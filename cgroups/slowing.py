@@ -3,8 +3,9 @@
 The processes run until they exceed their share of CPU time, then stay stopped until they are back
 within budget. They build up almost no credit while idle, so even short bursts of work are slowed.
 
-A guard process restarts the throttling loop if it is killed. If the guard is killed, the loop takes
-over as the guard. If both are killed, they are restarted the next time the group is used.
+If the throttling process is killed, a guard process restarts it. If the guard is killed, the
+throttling process becomes the new guard. If both are killed, they are restarted the next time the
+group is used.
 """
 
 from __future__ import annotations

@@ -1,9 +1,11 @@
 """Count words with DuckDB by splitting lines on spaces and grouping the result.
 
 The only whitespace in our corpora is spaces and newlines, so we can use `string_split`, which is
-ten times as fast as a regular expression. Neither would be correct for arbitrary text, because
-DuckDB's regular expressions only recognize ASCII whitespace. read_csv reads files in chunks, which
-makes it 2 to 80 times as fast as read_text.
+ten times as fast as a regular expression. Arbitrary text would need a different approach, because
+even DuckDB's regular expressions only recognize ASCII whitespace.
+
+We load the files with `read_csv`, which reads in chunks and is 2 to 80 times as fast as
+`read_text`.
 """
 
 from __future__ import annotations

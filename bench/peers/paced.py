@@ -33,9 +33,9 @@ Send = Callable[[redis.Redis, str, float], None]
 
 
 def commit(client: redis.Redis, path: str, due: float, also: Callable[[Any], None]) -> None:
-    """Count a file and send one pipelined ZINCRBY per distinct word, as the course labs do.
+    """Count a file's words and send one ZINCRBY per distinct word, as the course labs do.
 
-    ``also`` is called with the pipeline so that it can add more commands.
+    The commands are sent in one pipeline. The ``also`` callback can add more commands to it.
     """
     counts = Counter(Path(path).read_text().split())
     with client.pipeline(transaction=False) as pipeline:

@@ -39,7 +39,7 @@ def pieces(paths: list[str], next_file: Synchronized[int]) -> Iterator[bytes]:
 
 
 def share(next_file: Synchronized[int]) -> None:
-    """Give a pool process the shared counter that tracks which file to claim next."""
+    """Initialize a pool process with the shared index of the next unclaimed file."""
     global shared  # noqa: PLW0603
     shared = next_file
 

@@ -1,4 +1,4 @@
-"""Wait for the compaction and checkpoints that follow a job to finish.
+"""Wait until the replicas have compacted and checkpointed a finished job.
 
 This script runs on a host via `python -c`, and must also work with older checkouts. Its arguments
 are the path to wc.json, the job name and a timeout in seconds. It prints its own CPU time on

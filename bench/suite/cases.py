@@ -144,7 +144,7 @@ def _add(row: Row, result: RunResult, unchecked: bool) -> None:
 
 
 def disagreements(tables: Sequence[Table]) -> list[str]:
-    """Return an error message for each system that is wrong or disagrees with the majority."""
+    """Return an error message for each result that is invalid or differs from the majority."""
     lines = []
     for table in tables:
         lines += [

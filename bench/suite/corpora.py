@@ -85,11 +85,14 @@ def corpus(
     words: int = 0,
     cache: Path = CACHE,
 ) -> Corpus:
-    """Return a corpus of ``files`` files of about ``size`` bytes each, building it if necessary.
+    """Return a benchmark corpus, building it if it is not cached.
 
-    Files can be a few bytes short to avoid splitting a character. ``words`` is the vocabulary size
-    for generated text (default: VOCABULARY). Raises NoText if the source text cannot be downloaded,
-    or InsufficientSpace if the disk is too full.
+    ``files`` is the number of files, and ``size`` is the size of each in bytes. A file can be a few
+    bytes short to avoid splitting a character. ``words`` is the vocabulary size for generated text
+    (default: VOCABULARY).
+
+    Raises NoText if the source text cannot be downloaded, or InsufficientSpace if the disk is too
+    full.
     """
     words = words or VOCABULARY
     cache.mkdir(parents=True, exist_ok=True)
@@ -102,8 +105,8 @@ def corpus(
         free = shutil.disk_usage(cache).free
         if free < files * size + RESERVED_BYTES:
             raise InsufficientSpace(
-                f"The corpus needs {files * size:,} bytes plus a reserve of {RESERVED_BYTES:,}, "
-                f"but {cache} only has {free:,} bytes free."
+                f"{cache} has only {free:,} bytes free. The corpus needs {files * size:,} bytes, "
+                f"and another {RESERVED_BYTES:,} must remain free."
             )
         say(f"building a corpus ({kind}, {files:,} x {size:,} bytes)")
         shutil.rmtree(folder, ignore_errors=True)
@@ -123,7 +126,7 @@ def corpus(
 
 
 def linked(text: Corpus, files: int, folder: Path) -> Corpus:
-    """Build a corpus in ``folder`` from hard links to the files of the corpus ``text``.
+    """Build a corpus in ``folder`` by hard-linking files from an existing corpus, ``text``.
 
     Files are linked more than once if necessary. The new corpus uses no extra space on disk or in
     the page cache.
@@ -180,7 +183,7 @@ def blocks(kind: str, words: int) -> Iterator[bytes]:
 
 
 def zipf_words(seed: int, words: int) -> Iterator[bytes]:
-    """Yield blocks of words, drawn so that the word of rank r has a weight of 1 / r."""
+    """Yield blocks of random words whose frequencies follow Zipf's law."""
     rng = random.Random(seed)
     letters = "etaoinshrdlucmfwypvbgkjqxz"
     vocabulary = [
@@ -193,9 +196,10 @@ def zipf_words(seed: int, words: int) -> Iterator[bytes]:
 
 
 def equal_words(words: int) -> Iterator[bytes]:
-    """Yield text blocks that cycle through ``words`` distinct words (at most MAX_EQUAL).
+    """Yield blocks of text in which every word is equally frequent.
 
-    Each word takes EQUAL_BYTES bytes, including the trailing space.
+    ``words`` is the vocabulary size (at most MAX_EQUAL). Each word takes EQUAL_BYTES bytes,
+    including the trailing space.
     """
     ranks = itertools.cycle(range(words))
     while True:

@@ -1,8 +1,8 @@
 """Measure how a job's cost grows with the number of files and the number of distinct words.
 
-There is one sweep for each variable. Time and memory are measured in the same end-to-end runs. The
-report gives the exponent b in cost = a * x^b, both between the two largest sizes and as a log-log
-least-squares fit across all sizes.
+The two parameters are varied separately, and each run measures both time and memory. Growth is
+reported as the exponent b in cost = a * x^b. The exponent is estimated twice: from the two largest
+sizes, and from a log-log least-squares fit over all sizes.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ COSTS: tuple[tuple[str, Callable[[Row], list[int] | list[float]]], ...] = (
 class Point:
     """One of the input sizes to benchmark.
 
-    Its corpus has ``files`` files of ``size`` bytes each. ``words`` is the vocabulary size for
-    generated text, or 0 to use real text.
+    ``files`` is the number of files, and ``size`` is the size of each in bytes. ``words`` is the
+    vocabulary size for generated text, or 0 to use real text.
     """
 
     at: float
@@ -91,7 +91,8 @@ def text(plan: Plan, point: Point) -> Corpus:
     memory = psutil.virtual_memory().total
     if size > memory / 2:  # If the text doesn't stay cached, we would be measuring the disk.
         raise InsufficientSpace(
-            f"The corpus ({size:,} bytes) is too large to cache in {memory:,} bytes of memory."
+            f"The corpus ({size:,} bytes) is too large to cache. "
+            f"It must fit in half of this machine's memory ({memory // 2:,} bytes)."
         )
     if point.words:
         return plan.corpus(point.files, point.size, EQUAL, point.words)
@@ -117,7 +118,7 @@ def _sweep(
 
 
 def slopes(table: Table) -> list[str]:
-    """Describe how each system's costs grow, both between the two largest sizes and overall."""
+    """Describe how each system's time and memory use grow with the input size."""
     lines = []
     for system in dict.fromkeys(row.system for row in table.rows):
         rows = [row for row in table.rows if row.system == system and row.seconds]

@@ -50,7 +50,7 @@ def histories(plan: Plan) -> list[Table]:
 
 
 def _judge(file: Path, code: Path, expected: str) -> RunResult:
-    """Check a history file using the checkout in ``code``."""
+    """Check a history file, using the version of faultline in the ``code`` directory."""
     result, said = systems.time_command(
         [sys.executable, "-c", JUDGE, str(file)], memory=True, cwd=code
     )

@@ -82,9 +82,9 @@ class Jobs:
     def count(self, corpus: Corpus, *words: str, memory: bool = False) -> RunResult:
         """Time `fab start-job` on a corpus, passing ``words`` as extra arguments.
 
-        In the result, ``seconds`` is the duration of the whole command. The ``more`` field holds
-        two timings that start when the job is submitted. One ends when all counts are replicated
-        and summed, and the other when every replica has published them.
+        In the result, ``seconds`` is the duration of the whole command. The ``more`` field records
+        how long after submission the counts were replicated and summed, and how long it took until
+        every replica had published them.
         """
         command = ["start-job", "--input", corpus.pattern, *words]
         return self._run(command, self._collect, memory=memory)
@@ -202,7 +202,7 @@ class Jobs:
         return out.splitlines()[-1]
 
     def _processes(self) -> Callable[[], list[psutil.Process]]:
-        """Return a function that lists each host's supervisord with all its descendants."""
+        """Return a function that lists the supervisord processes and all their descendants."""
         folders = [self._inventory.folder(host) for host in self._inventory.hosts]
         supervisors = processes_matching(*(f"/supervisord -c {folder}/etc/" for folder in folders))
         return lambda: [process for top in supervisors for process in tree(top.pid)]
@@ -232,10 +232,10 @@ def _await_start(processes: list[psutil.Process]) -> None:
 
 @contextmanager
 def replicas(number: int, *, workers: int = 0, **options: Any) -> Iterator[Jobs]:
-    """Yield a cluster of ``number`` hosts, each with a replica and a driver.
+    """Yield a cluster in which every host runs a replica and a driver.
 
-    ``workers`` is the total number of workers to keep running (default: two per host). Other
-    options are passed to ``cluster``.
+    ``number`` is the number of hosts, and ``workers`` is the total number of workers to keep
+    running (default: two per host). Other options are passed to ``cluster``.
     """
     workers = workers or 2 * number
     per_host = -(-workers // number)

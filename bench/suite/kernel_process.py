@@ -1,4 +1,4 @@
-"""Time counting a file in memory, or merging its counts, and print the result as JSON.
+"""Benchmark in-memory word counting or merging for one file, and print the result as JSON.
 
     PYTHONPATH=CHECKOUT python bench/suite/kernel_process.py count|fold WHAT FILE [TOKENIZER]
 
@@ -36,7 +36,7 @@ COLUMNS = (
 
 
 def tweets(data: bytes) -> bytes:
-    """Convert text to a CSV file of tweets of about 140 bytes each."""
+    """Convert text to CSV, with one tweet of about 140 bytes per row."""
     words = data.decode(errors="ignore").replace('"', '""').split()
     rows = [" ".join(words[start : start + 20]) for start in range(0, len(words), 20)]
     lines = [",".join(COLUMNS)]
@@ -45,7 +45,7 @@ def tweets(data: bytes) -> bytes:
 
 
 def time_two_runs(work: Callable[[], Any]) -> tuple[dict[str, float], Any]:
-    """Run ``work`` twice and return both timings and the second result.
+    """Run ``work`` twice, and return both timings and the result of the second run.
 
     The first result is freed before the second run starts.
     """

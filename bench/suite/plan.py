@@ -43,7 +43,7 @@ class Plan:
 
     @property
     def checkouts(self) -> dict[str, Path]:
-        """The checkouts to compare, keyed by the prefix that labels each one's results."""
+        """The checkouts to compare, keyed by their label prefix in the report."""
         return {"": REPOSITORY, **({BEFORE: self.before} if self.before else {})}
 
     def clusters(self, hosts: int) -> dict[str, Jobs]:
@@ -71,7 +71,10 @@ def peer(peer: Peer, text: Corpus) -> Case:
 def job(
     system: str, cluster: Jobs, text: Corpus, *words: str, at: float = 0, memory: bool = False
 ) -> Case:
-    """Return a case that runs `fab start-job` on ``text``, with ``words`` as extra arguments."""
+    """Return a benchmark case that runs `fab start-job` on a corpus.
+
+    ``words`` contains extra command-line arguments.
+    """
     return Case(
         system, lambda: cluster.count(text, *words, memory=memory), text.size, text.files, at
     )

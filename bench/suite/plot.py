@@ -1,4 +1,4 @@
-"""Plot run time against input size and host count for the scale benchmark, as an SVG file."""
+"""Plot the scale benchmark as an SVG chart of run time by input size and host count."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def draw(section: Section, path: Path) -> None:
 def _lines(axes: Axes, table: Table, systems: list[str]) -> None:
     """Plot each system's median run time.
 
-    Where it was measured, the time until the cluster became idle is shown as a dashed line.
+    A dashed line shows how long the cluster took to become idle, if that was measured.
     """
     for number, system in enumerate(systems):
         rows = [row for row in table.rows if row.system == system and row.seconds and not row.error]

@@ -19,14 +19,14 @@ INTRODUCTION = {
     "histories": "A single process reads a simulated register history from a file and checks it. "
     "Times include process startup. The invalid history contains one stale read.",
     "kernel": "All cases use a single thread. The kernels and Counter each count in-memory data in "
-    "a separate process, after a warm-up run that gives a virtual machine time to allocate "
-    "memory. `wc -w` (in a UTF-8 locale), DuckDB and Polars read from a file, and their times "
-    "include process startup.",
-    "growth": "Each table varies one parameter and times the whole command, with two workers in "
-    "total. Memory is the peak combined PSS of the command, supervisord, Redis, drivers and "
-    "workers, sampled during the same runs using at most 5% of a core. Redis usage is the total "
-    "across all servers after the job. Generated words are 7 characters long and equally "
-    "frequent, which is the worst case because repeats are as far apart as possible.",
+    "a separate process. They get a warm-up run, because the first access to memory is slow on a "
+    "virtual machine. `wc -w` (in a UTF-8 locale), DuckDB and Polars read from a file, and their "
+    "times include process startup.",
+    "growth": "One parameter varies in each table. Times cover the whole command, with two workers "
+    "in total. Memory is the peak combined PSS of the command, supervisord, Redis, drivers and "
+    "workers. It is sampled during the timed runs, which costs at most 5% of a core. Redis usage "
+    "is the total across all servers after the job. Generated words are 7 characters long and "
+    "equally frequent, which is the worst case because repeats are as far apart as possible.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
     "`compact_after = 0`. All inputs are hard links to 100 files of real text in the page cache, "
     "so the largest corpus repeats each file ten times and adds no new words. On each job's first "

@@ -45,7 +45,7 @@ def history(
 
 
 def make_stale(operations: list[Operation]) -> Operation:
-    """Make a read near the end of the history return a stale value, and return that operation."""
+    """Pick a read near the end of the history, give it a stale value, and return it."""
     reads = [one for one in operations if one.kind == "read"]
     early, late = reads[len(reads) // 10], reads[len(reads) * 9 // 10]
     late.value = early.value

@@ -88,7 +88,7 @@ class RunResult:
 
 
 def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
-    """Return the requested systems that are installed, and warnings for the missing ones."""
+    """Select the named systems, skipping any that are not installed. Return (systems, warnings)."""
     available, lines = {}, []
     for name in names:
         missing = ALL[name].missing()

@@ -1,4 +1,4 @@
-"""This test passes, because etcd stays linearizable while each node is isolated and killed."""
+"""Isolate and kill each etcd node in turn. The test passes because etcd stays linearizable."""
 
 import time
 

@@ -1,4 +1,7 @@
-"""A set stored in a log file. Without `--fsync`, it acknowledges writes before they are on disk."""
+"""A server that stores a set in a log file.
+
+Without `--fsync`, it acknowledges writes before they reach the disk.
+"""
 
 import os
 import sys

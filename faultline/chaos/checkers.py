@@ -69,7 +69,7 @@ def faults(history: Sequence[Operation]) -> list[Operation]:
 
 
 def _dots(value: dict[str, Any]) -> set[tuple[str, int]]:
-    """Return the splits that a client's read saw, as (host, split number) pairs.
+    """Return the splits that a client saw in one read, as (host, split number) pairs.
 
     ``value`` stores each host's split numbers as a hexadecimal bitmap.
     """
@@ -181,7 +181,7 @@ def unfinished(history: Sequence[Operation]) -> Check:
 
 
 def found_on_hosts(history: Sequence[Operation], kind: str) -> Check:
-    """Collect the problems that one kind of host check, such as "ready", recorded."""
+    """Collect the problems found on the hosts. ``kind`` selects the check, such as "ready"."""
     looks = [operation for operation in history if operation.kind == kind]
     return Check(
         [text for look in looks if look.result == OK for text in look.value],
@@ -243,7 +243,7 @@ def _applicable_checkers(history: Sequence[Operation]) -> dict[str, NamedChecker
 
 
 def client_reads(history: Sequence[Operation]) -> list[Operation]:
-    """Return the clients' reads, excluding reads of map-reduce jobs that did not exist yet."""
+    """Return the clients' reads, ignoring any that failed because the job did not exist yet."""
     return [
         operation
         for operation in history

@@ -34,7 +34,10 @@ class Judgements(TypedDict):
 
 
 class Checked(Judgement):
-    """The result of `fab check`. For a recorded history, only ``run`` and the verdict are set."""
+    """The result of `fab check`.
+
+    Unless the history comes from a chaos run, only ``run`` and the verdict are set.
+    """
 
 
 def chaos(
@@ -123,9 +126,9 @@ def _latest(run_folders: RunFolders) -> Run:
 def _written(
     run_folders: RunFolders, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
 ) -> Scenario:
-    """Load a scenario from a file, a built-in name or an earlier run.
+    """Load a built-in scenario, a scenario file or the scenario from an earlier run.
 
-    Raises UsageError or RunError if it is missing or invalid.
+    Raises UsageError or RunError if the scenario is missing or invalid.
     """
     if replay:
         return scenario.load(_file(run_folders, replay, SCENARIO), replay, workloads)
@@ -135,7 +138,7 @@ def _written(
         return scenario.load(read_text(path), str(schedule), workloads)
     except OSError as error:
         raise UsageError(
-            f"Cannot read --schedule {schedule}: {error.strerror}."
+            f"Cannot read the --schedule file {schedule}: {error.strerror}."
             f" Specify a file or a built-in scenario ({', '.join(sorted(built_in))})."
         ) from None
 

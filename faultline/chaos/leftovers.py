@@ -39,7 +39,7 @@ def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
 
 
 def look(cluster: CoreCluster, history: History, changed_before: Container[str]) -> None:
-    """Record each host's active faults, and whether it differs from its provisioned state."""
+    """Check each host for leftover faults and configuration changes, and record the results."""
     try:
         status = even_if_failed(cluster.status)
         hosts = even_if_failed(partial(cluster.provision, check=True))["hosts"]
@@ -64,7 +64,7 @@ def look(cluster: CoreCluster, history: History, changed_before: Container[str])
 
 
 def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
-    """Wait for the user's programs, and record any that do not become ready on ``hosts``."""
+    """Wait for the user's programs on ``hosts`` to become ready, and record any failures."""
     try:
         answer = even_if_failed(cluster.wait_ready)
     except Error as error:

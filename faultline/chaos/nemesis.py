@@ -84,13 +84,14 @@ class Nemesis:
             for host, firing in own:  # do not attribute it to an earlier fault as well
                 now[host].remove(firing)
             if not own and known == {host for host, _ in targets}:
-                operation.result, operation.value["error"] = FAIL, "it was armed but never fired"
+                operation.result = FAIL
+                operation.value["error"] = "the fault was armed but never fired"
             elif not own:
                 operation.result, operation.value["error"] = UNKNOWN, "the host did not respond"
             record.close()
 
     def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
-        """Return each reachable host's records of this kind of fault being triggered."""
+        """Ask each reachable host which faults of this kind have been triggered."""
         if not (firings := kind.firings):
             return {}
         with Hosts(self.inventory) as hosts:

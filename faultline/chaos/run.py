@@ -34,7 +34,10 @@ HEAL_TRIES = 5
 
 
 class ChaosRun:
-    """One run of a scenario. ``name`` prefixes its job names, and ``show`` displays progress."""
+    """One run of a chaos scenario.
+
+    ``name`` is used as a prefix for job names. The ``show`` callback displays progress.
+    """
 
     def __init__(
         self, inventory: Inventory, name: str, listener: Listener, show: Callable[[str], None]

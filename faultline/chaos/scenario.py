@@ -46,7 +46,10 @@ FIRST = (
 
 @dataclass(frozen=True)
 class Step:
-    """A command to run ``at`` seconds after the start. ``run`` omits the leading `fab`."""
+    """One step of a scenario.
+
+    ``run`` is a command without the leading `fab`, and ``at`` is its start time in seconds.
+    """
 
     at: float
     run: str
@@ -84,7 +87,7 @@ def faults_of(inventory: Inventory) -> dict[str, list[Kind]]:
 
 
 def refusals(inventory: Inventory) -> dict[str, str]:
-    """Return the reason each unavailable fault cannot be used, keyed by `--faults` name."""
+    """Map each unavailable `--faults` value to the reason that it is unavailable."""
     drawn = (kind for kind in KINDS.values() if kind.drawn_as)
     return {kind.drawn_as: reason for kind in drawn if (reason := kind.refusal(inventory))}
 
@@ -129,7 +132,7 @@ def draw(
     # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
     reached = [name for name in faults if workload != NONE or not by_name[name][0].firings]
     if not faults:
-        raise UsageError("This cluster does not support any of the --faults types.")
+        raise UsageError("This cluster does not support any of the faults that chaos can inject.")
     if not reached:
         raise UsageError(
             f"--faults {','.join(faults)} would never fire with --workload {workload}."
@@ -159,24 +162,30 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
         )
     rows = document.pop("steps", [])
     if not isinstance(rows, list):
-        raise UsageError(f"{name}: steps must be an array of tables. Start each with [[steps]].")
+        raise UsageError(
+            f"{name}: 'steps' must be an array of tables. Start each step with [[steps]]."
+        )
     steps = [_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
     seconds = document.pop("seconds", None)
     if document:
         key = next(iter(document))
-        raise UsageError(f"{name}: Unknown key {key!r}. Use workload, seconds or steps.")
+        raise UsageError(
+            f"{name}: Unknown key {key!r}. Valid keys are 'workload', 'seconds' and 'steps'."
+        )
     last = max((step.at for step in steps), default=0.0)
     if seconds is not None and not (isinstance(seconds, int | float) and seconds >= last):
         raise UsageError(
-            f"{name}: seconds must be a number of at least {last:g} (the time of the last step),"
-            f" got {seconds!r}."
+            f"{name}: 'seconds' must be a number and must be at least {last:g}"
+            f" (the time of the last step), got {seconds!r}."
         )
     return Scenario(workload, seconds or last + LONGEST, tuple(steps))
 
 
 def _step(row: Any, name: str) -> Step:
     if not isinstance(row, dict) or row.keys() != {"at", "run"} or not isinstance(row["run"], str):
-        raise UsageError(f'{name}: Expected exactly two keys, at = SECONDS and run = "COMMAND".')
+        raise UsageError(
+            f'{name}: A step must have exactly two keys, at = SECONDS and run = "COMMAND".'
+        )
     if type(row["at"]) not in (int, float) or not 0 <= row["at"] < math.inf:
         raise UsageError(
             f"{name}: 'at' must be a non-negative number of seconds, got {row['at']!r}."
@@ -187,11 +196,11 @@ def _step(row: Any, name: str) -> Step:
 
 
 def _refusal(run: str) -> str:
-    """Return an error message if the command is never valid in a scenario, or "" otherwise."""
+    """Return an error message if the command is not allowed in scenarios, or "" if it is."""
     try:
         command, *options = shlex.split(run) or [""]
     except ValueError:  # shlex's own message is not helpful
-        return "A closing quote is missing. For a literal apostrophe, put \\ before it."
+        return "A closing quote is missing. Escape literal apostrophes with a backslash."
     if command not in COMMANDS:
         return nearest(command, COMMANDS)
     if command in KINDS and KINDS[command].asks and "--yes" not in options:

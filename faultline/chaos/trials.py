@@ -52,7 +52,7 @@ class Runner:
     files: Files
 
     def play(self, plan: Scenario, show: Show, *, shrinks: bool = False) -> Judgement:
-        """Run and record a scenario. If it fails and ``shrinks`` is true, also minimize it."""
+        """Run and record a scenario. Set ``shrinks`` to minimize the scenario if it fails."""
         name, began = f"chaos-{secrets.token_hex(2)}", time.time()
         history = ChaosRun(self.inventory, name, self.listener, show).play(plan, self.files).lines()
         found = judged(folder_name(name, began), history)
@@ -78,7 +78,7 @@ class Runner:
         return found
 
     def _smallest(self, failing: Scenario, show: Show) -> Scenario:
-        """Return the smallest part of a scenario that still fails.
+        """Shrink a failing scenario to the fewest steps that reproduce the failure.
 
         If the failure is intermittent, the result may not be minimal.
         """

@@ -80,7 +80,7 @@ class Work:
         return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
 
     def prepare(self) -> str:
-        """Start the "slow-job" workload, and return the job name once a split is counted.
+        """Start the "slow-job" workload, wait until a split is counted, and return the job name.
 
         For other workloads, do nothing and return "".
         """
@@ -104,10 +104,10 @@ class Work:
             work[self._workload](seconds)
 
     def _begin(self, command: Callable[..., object], **options: Any) -> str:
-        """Start a job, tell the clients to read it, and return its name.
+        """Start a job, tell the clients to read its results, and return the job name.
 
-        For a map-reduce job, the clients are told first, because `map-reduce` blocks until the job
-        has finished.
+        `map-reduce` blocks until its job has finished, so in that case the clients are notified
+        before the job starts.
         """
         name = f"{self._name}-{len(self.jobs) + 1}"
         if self._workload == "map-reduce":
@@ -192,7 +192,7 @@ class Work:
         self._begin(command, input=self._pattern, output=self._folder(len(self.jobs) + 1))
 
     def _idle(self, seconds: float) -> None:
-        """Wait while the user's clients provide the load."""
+        """Wait without starting any jobs, because the user's clients generate the load."""
         with self._history.operation("work", NONE, ""):
             time.sleep(seconds)
 
@@ -223,9 +223,9 @@ class Work:
     def _finish(self, job: str) -> dict[str, float] | None:
         """Wait for a job to complete. Raises Error if it does not.
 
-        For the slow-job workload, return the job's statistics. ``before`` is the number of splits
-        counted before the scenario started, and ``after`` is the number that remained when the
-        partitions started, according to the hosts' records.
+        For the "slow-job" workload, also return the job's statistics. ``before`` is the number of
+        splits counted before the scenario started. ``after`` is the number of splits that the hosts
+        still had to count when the network was partitioned.
         """
         options = ["--update"] if job in self._outdated else []
         end = self._follow(job, END_SECONDS, *options)

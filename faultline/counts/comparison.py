@@ -63,10 +63,10 @@ class Verdict(TypedDict, total=False):
 
 
 class _Recount(NamedTuple):
-    """The result of a recount, with the numbers of distinct words and total tokens.
+    """The result of a recount, including the distinct and total word counts.
 
-    ``table`` contains the counts in the format of wc/verify/word_table.py, either as bytes or as a
-    file that all hosts can read.
+    ``table`` contains the counts, either as bytes or as a file that all hosts can read. See
+    wc/verify/word_table.py for the format.
     """
 
     table: bytes | HostFile
@@ -135,9 +135,9 @@ def verify(
 
 
 def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
-    """Return a warning if input files may have been replaced since the job ran, or "".
+    """Return a warning if the input may have changed since the job ran. Otherwise, return "".
 
-    A replaced file would make every replica disagree with the recount, even if the job counted
+    A changed file would make every replica disagree with the recount, even if the job counted
     correctly.
     """
     try:
@@ -177,10 +177,10 @@ class _RecountProgress:
 
 
 def _is_converging(name: str, replies: dict[str, HostState]) -> bool:
-    """Return True if the job is about to finish, so it is worth waiting before verifying.
+    """Return True if verification should wait because the job is about to finish.
 
-    This is the case while replicas catch up (for example, after Redis restarts empty) and while a
-    stream counts its last files.
+    This is the case while replicas are catching up (for example, after Redis loses its data) or
+    while a stream is counting its last files.
     """
     job = job_state(name, replies)
     if job is None:  # every Redis lost the job, and the drivers are about to register it again

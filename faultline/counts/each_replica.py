@@ -12,7 +12,7 @@ from provision.reporting.formats import columns, printable
 
 
 def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
-    """Return the union of the most frequent words on each of the given hosts."""
+    """Fetch the most frequent words from each host, and merge them into one list."""
     words = ("top", "--job", job, "--limit", str(limit))
     highest: Counter[str] = Counter()
     for answer in cluster.on_all(lambda host: cluster.ask(host, *words), hosts).values():

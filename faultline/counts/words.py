@@ -122,7 +122,10 @@ def title(answer: Counts) -> Iterator[str]:
 
 
 def absence_lines(answer: Words) -> list[str]:
-    """Explain zero counts, and suggest lowercase spellings if the job lowercases its words."""
+    """Return messages about any requested words that were not found.
+
+    If the job converts words to lowercase, suggest searching for the lowercase spelling.
+    """
     absent = [word for word, count in answer["words"] if not count]
     if not absent:
         return []

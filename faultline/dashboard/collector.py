@@ -68,7 +68,7 @@ class Collector:
             self._closed.wait(RETRY_SECONDS)
 
     def _follow_words(self) -> None:
-        """Refresh the top words whenever the counts change, as long as a page is open."""
+        """While the dashboard is open in a browser, keep the most frequent words up to date."""
         asked, pause = ("", ""), SECONDS
         while not self._closed.wait(pause):
             (job, _), begun = (wanted := self._counts), time.monotonic()

@@ -101,7 +101,7 @@ def _replicas(status: dict[str, Any]) -> Iterator[Metric]:
     if missing:
         yield _gauge(
             "faultline_replica_missing_splits",
-            "Number of splits in the latest job that other replicas have but this one is missing.",
+            "Number of splits the replica is missing for the latest job, compared with its peers.",
             ["host"],
             missing,
         )

@@ -77,7 +77,7 @@ def _await_end(connection: socket.socket) -> None:
 
 
 class _Server:
-    """A handle to this process's fork server. Forked children start their own server."""
+    """A handle to the fork server. If the calling process forks, the child gets a new server."""
 
     _control: socket.socket | None = None
 

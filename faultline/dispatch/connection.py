@@ -102,8 +102,8 @@ class Runner(fabric.Remote):  # type: ignore[misc]
     def start(self, command: str, shell: str, env: dict[str, str]) -> None:  # noqa: ARG002
         if self.opts["disown"]:
             raise Error(
-                "disown is not supported, because the command would be killed when this program"
-                " exits. Use `nohup ... &` instead."
+                "disown=True is not supported, because the command would be killed when this"
+                " program exits. Use `nohup ... &` instead."
             )
         if reason := remapped_address_error(self.context.inventory, command):
             raise Error(reason)
@@ -155,9 +155,9 @@ class Runner(fabric.Remote):  # type: ignore[misc]
 
 
 def _runner(context: Any, **options: Any) -> Any:
-    """Return our runner for a faultline connection, or Fabric's runner for any other.
+    """Return our runner for faultline connections, and Fabric's default runner otherwise.
 
-    Both are needed because plain Fabric connections may share our configuration.
+    The fallback is needed because ordinary Fabric connections may share our configuration.
     """
     return (Runner if isinstance(context, Connection) else fabric.Remote)(context, **options)
 

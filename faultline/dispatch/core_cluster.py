@@ -1,6 +1,6 @@
 """Call commands from Python.
 
-Commands that are unsafe to run in the caller's process are run in a separate one.
+If a command cannot run safely in the caller's process, it runs in a subprocess.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from wc.core.files.user_paths import absolute
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
-    """A cluster with only the basic commands, used by chaos, experiments and the dashboard."""
+    """A cluster API with only the basic commands, for chaos runs, experiments and the dashboard."""
 
     def __init__(self, inventory: str | os.PathLike[str] | None = None) -> None:
         self._path = absolute(os.fspath(inventory)) if inventory else None

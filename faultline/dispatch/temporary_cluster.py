@@ -32,7 +32,7 @@ def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 
 
 
 def enter_place_of_hosts() -> None:
-    """Enter the user's private namespaces if new clusters will be created in them.
+    """Enter the private namespaces used for rootless clusters, if they are needed and available.
 
     Raises UsageError if this machine does not support local hosts.
     """

@@ -1,1 +1,1 @@
-"""Experiments that answer a question by measuring a temporary cluster. Runs on the controller."""
+"""Run course experiments on a temporary cluster. This package runs on the controller."""

@@ -1,14 +1,14 @@
 """Measure how much CPU time other programs use while an experiment runs.
 
-The experiment consists of this process and everything it starts. Daemons change their parent,
-session, user and cgroup, so we identify them by a marker instead. The marker is a resource limit
-that is inherited, readable by all users, and not enforced by Linux. When a process exits, its CPU
-time is charged to its parent.
+The experiment consists of this process and everything it starts. Daemons are hard to track because
+they change their parent, session, user and cgroup. We therefore mark our processes by setting a
+resource limit that Linux does not enforce. Children inherit the limit, and any user can read it.
+When a process exits, its CPU time is charged to its parent.
 
-Background load is the CPU time of all other processes plus hypervisor steal time. This cannot be
-measured directly in a container, which hides processes, or on a subset of the cores, because
-process times are not broken down by core. In those cases we estimate it by subtracting idle time
-and our own time from the total.
+Background load is the CPU time of all other processes plus hypervisor steal time. We cannot always
+measure it directly. In a container, other processes are hidden. If we are restricted to certain
+cores, we cannot tell how long other processes ran on those cores. In both cases, we estimate the
+load by subtracting idle time and our own time from the total.
 """
 
 from __future__ import annotations
@@ -183,7 +183,8 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
 def _used(before: Processes, after: Processes) -> dict[int, tuple[int, int]]:
     """Return the CPU time that each process used between two readings, in clock ticks.
 
-    Each PID maps to a pair: the process's own time, and the time of its children that have exited.
+    Each PID maps to a pair: the time used by the process itself, and the time used by any children
+    that have exited.
     """
     lasting = {pid for pid in before if pid in after and before[pid].start == after[pid].start}
     earlier = {pid: before[pid].waited_ns for pid in lasting}

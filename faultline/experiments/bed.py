@@ -99,9 +99,9 @@ class Bed:
             shutil.rmtree(folder)
 
     def long_text(self) -> str:
-        """Return a glob for input that keeps slow workers busy for several seconds.
+        """Generate enough input to keep slow workers busy for several seconds. Return its glob.
 
-        The input is slow to count because it consists of many small files. Using more text instead
+        We make the job longer by using many small files rather than more text, because more text
         would also slow down `fab verify`.
         """
         return self.text(self.pick(120, 240), (1,) * int(self.pick(800, 1600)))

@@ -49,7 +49,8 @@ class Report(TypedDict):
 class Plan:
     """Options for running an experiment.
 
-    ``runs`` is the number of times to measure each variant, and ``seed`` determines the order.
+    ``runs`` is the number of times to measure each arm. ``seed`` determines the order in which the
+    arms run.
     """
 
     folder: Path
@@ -62,7 +63,10 @@ def experiments() -> Outcome[Questions]:
     declared, lines = all_experiments().values(), []
     for lab, of_lab in groupby(declared, key=lambda item: item.lab):
         lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
-    lines.append("\nRun one with `fab experiment NAME --quick`, or all with `fab report --quick`.")
+    lines.append(
+        "\nUse `fab experiment NAME --quick` to run one experiment."
+        "\nUse `fab report --quick` to run them all."
+    )
     rows = [{"name": item.name, "lab": item.lab, "question": item.question} for item in declared]
     return Outcome(Questions(experiments=rows), lines)
 
@@ -99,7 +103,7 @@ def _select(name: str) -> Experiment:
     name = RENAMED.get(name, name)
     if name not in declared:
         similar = difflib.get_close_matches(name, declared, 2)
-        hint = "Run `fab experiments` to list the available ones."
+        hint = "Run `fab experiments` to see the full list."
         if similar:
             hint = f"Did you mean {' or '.join(similar)}?"
         raise UsageError(f"There is no experiment named {name!r}. {hint}")
@@ -124,9 +128,10 @@ def report(plan: Plan, listener: Listener) -> Outcome[Report]:
 def _run(
     selected: Sequence[Experiment], plan: Plan, listener: Listener, *, again: bool
 ) -> tuple[list[Result], dict[str, CommandError]]:
-    """Run the selected experiments and return the results, plus any errors by experiment name.
+    """Run the selected experiments and return (results, errors).
 
-    Complete stored results are reused unless ``again`` is true.
+    The errors are keyed by experiment name. If an experiment has already been completed, its saved
+    result is reused unless ``again`` is true.
     """
     folder, quick, number, start = astuple(plan)
     if is_linux():

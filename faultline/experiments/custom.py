@@ -25,8 +25,8 @@ def load(path: str) -> Experiment:
     found = declared(names)
     if len(found) != 1:
         raise UsageError(
-            f"{path} must define exactly one experiment, but it defines {len(found)}. Use the "
-            "@experiment(...) decorator on the one function that returns the arms."
+            f"{path} must define exactly one experiment, but it defines {len(found)}. "
+            "Decorate a single function with @experiment(...)."
         )
     return replace(found[0], file=path)
 

@@ -1,4 +1,4 @@
-"""Check from a run's recorded events that each fault came in time to affect the job.
+"""Check that each fault was injected early enough to affect the job, using the run's event log.
 
 Workers share their queues, so they are all busy as long as there are more splits than workers. A
 fault injected into a worker during that time must have affected the job.

@@ -1,4 +1,4 @@
-"""Store an experiment's measurements and derive the answer to its question."""
+"""Store an experiment's measurements and draw a conclusion from them."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ WORDS_COUNTED = "counted words"
 
 
 class Expected(TypedDict):
-    """The prediction for one arm (variant) of an experiment.
+    """The prediction for one arm of an experiment.
 
-    A "ratio" prediction gives bounds for the ratio between the arm and its baseline. A "figure"
-    prediction gives bounds for the measured value itself. "higher" and "lower" predict only a
-    direction.
+    A "ratio" prediction gives a range relative to the baseline, and a "figure" prediction gives an
+    absolute range. The "higher" and "lower" predictions give only a direction.
     """
 
     kind: Literal["ratio", "figure", "higher", "lower"]
@@ -90,12 +89,12 @@ class Result:
 
     @property
     def shares(self) -> list[float]:
-        """The background CPU load of every run in which it was measured."""
+        """The background CPU load during each run, omitting runs with no measurement."""
         return [share for shares in self.others.values() for share in shares if share is not None]
 
     @property
     def disturbed(self) -> list[tuple[int, str]]:
-        """The runs that had too much background load, as (round, variant label) pairs."""
+        """The runs that had too much background load, as (round, arm label) pairs."""
         return [
             (number, label)
             for label, shares in self.others.items()
@@ -105,9 +104,9 @@ class Result:
 
     @property
     def is_withheld(self) -> bool:
-        """Whether there was too much background load to answer a performance question.
+        """Whether the conclusion is withheld because the machine was too busy.
 
-        Correctness questions can be answered even on a busy machine.
+        This only applies to performance experiments. Background load does not affect correctness.
         """
         return self.yes != "right" and bool(self.disturbed)
 
@@ -117,11 +116,11 @@ class Result:
         return UNITS.get(self.unit, self.unit)
 
     def arm_name(self, label: str) -> str:
-        """Return the name that reports use for a variant of the experiment."""
+        """Return the display name for an arm of the experiment."""
         return arm_name(self.name, label)
 
     def counts(self, label: str) -> bool:
-        """Return whether every run of the variant called ``label`` is valid."""
+        """Return True if all runs of the given experiment arm are valid."""
         return not any(reason.startswith(f"{label}: ") for reason in self.wrong)
 
     @classmethod
@@ -155,9 +154,9 @@ def interval(values: Sequence[float]) -> Interval:
 
 
 class Comparison(NamedTuple):
-    """The ratio between one variant of an experiment and its baseline.
+    """A comparison between one arm of an experiment and its baseline.
 
-    ``found`` answers the experiment's question for this variant: "yes", "no" or "not clear".
+    ``found`` is the conclusion for this arm: "yes", "no" or "not clear".
     """
 
     label: str
@@ -168,7 +167,7 @@ class Comparison(NamedTuple):
 
 
 def compare(result: Result) -> list[Comparison]:
-    """Compare each arm (variant) of an experiment with its baseline.
+    """Compare each arm of an experiment with its baseline.
 
     Each run is paired with the baseline run from the same round, because both tend to see similar
     background load. Arms with an invalid run are skipped. Return an empty list if the machine was
@@ -203,7 +202,7 @@ def differs(yes: str, ratio: float, limits: Interval) -> Literal["yes", "no", "n
 
 
 def answer(result: Result) -> str:
-    """Summarize the conclusion, each variant's median, and whether the counts were correct."""
+    """Summarize an experiment: its conclusion, each arm's median and the verification result."""
     if not result.done:
         return "Nothing has been measured yet."
     parts = [f"Completed {plural(result.done, 'run')} so far."]
@@ -248,7 +247,7 @@ def conclusion(result: Result) -> str:
 
 
 class Verdicts(NamedTuple):
-    """The numbers of correct, wrong and inconclusive runs for one variant of an experiment."""
+    """A tally of correct, incorrect and inconclusive runs for one arm of an experiment."""
 
     correct: int
     wrong: int
@@ -264,11 +263,11 @@ class Verdicts(NamedTuple):
 
 
 def verdicts_by_arm(result: Result) -> dict[str, Verdicts]:
-    """Count the correct, wrong and inconclusive runs of each arm (variant).
+    """Tally the correct, incorrect and inconclusive runs for each arm of an experiment.
 
-    Return {} if the experiment is not about correctness. Also return {} if it measures the word
-    counts themselves. In that case the measurements already answer the question, and some arms
-    produce incomplete counts on purpose.
+    Return {} if the experiment does not test correctness. Experiments that measure the word counts
+    directly need no tally either, because their measurements already show the outcome and some of
+    their arms undercount on purpose.
     """
     if result.yes != "right" or not result.compared or result.unit == WORDS_COUNTED:
         return {}
@@ -348,7 +347,7 @@ def format_ratio(value: float) -> str:
 def format_share(share: float) -> str:
     """Format a fraction as a whole percentage, rounding up.
 
-    Rounding down could make a load just above the BUSY threshold appear to be within it.
+    Rounding down could hide the fact that a load is just above the BUSY threshold.
     """
     return f"{ceil(round(100 * share, 1))}%"
 

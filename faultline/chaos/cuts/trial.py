@@ -21,8 +21,8 @@ SHORT, BEYOND = 1.0, 4.0
 def tried(runner: Runner, links: Cuts) -> Trial:
     """Block a set of links during a job, retrying if the partition did not start mid-job.
 
-    Sets that differ only in host names are equivalent, so only one of them is blocked for long
-    enough to let leases expire.
+    To save time, most partitions are brief. Sets that differ only in their host names are
+    equivalent, so only one set from each such group stays blocked until the leases expire.
     """
     inventory, began = runner.inventory, time.monotonic()
     is_long = links == representative(links, [host.name for host in inventory.hosts])
