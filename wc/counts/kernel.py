@@ -78,7 +78,7 @@ class Tally(Protocol):
         """The sum of all counts."""
 
     def pack(self) -> bytes:
-        """Return all counts as one delta."""
+        """Encode all of the tally's counts as a single delta."""
 
 
 NewTally = Callable[[], Tally]

@@ -46,7 +46,7 @@ class Lookup:
         self._change(_Words(head, read), 1)
 
     def subtract(self, packed: bytes) -> None:
-        """Subtract a delta's counts. Raises DeltaError."""
+        """Subtract a delta's counts from the totals. Raises DeltaError if the delta is invalid."""
         self._change(_whole(packed), -1)
 
     def _change(self, words: _Words, sign: int) -> None:
@@ -91,10 +91,10 @@ class _Words:
         return int.from_bytes(self._read(start, start + self._width), "little")
 
     def find(self, target: tuple[int, bytes], low: int, before: int) -> int:
-        """Return the index of the first word that does not sort before ``target``.
+        """Return the index where ``target`` belongs in the sorted words, like `bisect_left`.
 
         ``target`` is a (hash, word) pair. The search starts at index ``low``, and ``before`` is the
-        hash of the word just before that index.
+        hash of the word at ``low - 1``.
         """
         high, behind = self.number, HASHES
         for guess in counting():

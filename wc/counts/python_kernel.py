@@ -37,9 +37,10 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
 
 
 def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
-    """Count words as `str.split()` would split them, without decoding every occurrence.
+    """Count whitespace-separated words, using the same rules as `str.split()`.
 
-    Split on ASCII whitespace first, then split each distinct word on any other whitespace.
+    To avoid decoding a word every time it occurs, this first splits the bytes on ASCII whitespace.
+    It then splits each distinct word on any remaining Unicode whitespace.
     """
     words = Whitespace[bytes]()
     counts: Counter[bytes] = Counter()

@@ -17,9 +17,9 @@ class DotSets:
 
     ``applied`` and ``retracted`` are bitmaps of split numbers (the CRDT's P and N sets).
 
-    Compaction combines the counts of splits 1 to ``through`` into a single sum, called the base.
-    The retracted splits in ``excluded`` are left out of that sum, but ``base_digest`` still covers
-    them.
+    Compaction adds up the counts of the first ``through`` splits into a single sum, called the
+    base. ``excluded`` marks the retracted splits that were left out of the base. These splits still
+    contribute to ``base_digest``.
     """
 
     applied: bytes = b""
@@ -30,7 +30,7 @@ class DotSets:
 
     @property
     def base(self) -> tuple[int, bytes, str]:
-        """A tuple that identifies the compacted counts. Equal tuples mean equal counts."""
+        """A key for checking whether two replicas have the same compacted counts."""
         return self.through, self.excluded, self.base_digest
 
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
@@ -39,10 +39,11 @@ class DotSets:
 
 
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
-    """Work out which splits are safe to compact, and return (n, bitmap).
+    """Work out which splits are safe to compact.
 
-    n is the highest number such that every replica has applied splits 1 to n. The bitmap marks the
-    splits in that range that every replica has retracted. Their counts will never be needed again.
+    Returns (n, bitmap), where splits 1 to n have been applied on every replica. The bitmap marks
+    which of these splits have also been retracted everywhere, so that their counts can be
+    discarded.
     """
     through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
     retracted = bitmap.intersection([dots.retracted for dots in replicas])

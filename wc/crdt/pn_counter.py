@@ -31,12 +31,15 @@ class Dot(NamedTuple):
 
 
 class Conflict(ValueError):
-    """Two states disagree about a split's counts, which means that their input differed."""
+    """Two states have different counts for the same split, so the input must have differed."""
 
 
 @dataclass(frozen=True)
 class PNCounter:
-    """A counter state or delta. ``positive`` is the set P and ``negative`` is the set N."""
+    """The state of a PN-counter, or an update (delta) to merge into it.
+
+    ``positive`` holds the applied splits (P), and ``negative`` holds the retracted splits (N).
+    """
 
     positive: Mapping[Dot, Mapping[str, int]] = field(default_factory=dict)
     negative: frozenset[Dot] = frozenset()

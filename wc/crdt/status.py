@@ -40,26 +40,26 @@ class OriginStatus:
 
     @property
     def live_total(self) -> int | None:
-        """The number of splits, excluding retracted ones, or None if it is not yet known."""
+        """The number of splits that are not retracted, or None if the total is not yet known."""
         return None if self.total is None else self.total - self.retracted_total
 
     @property
     def live_applied(self) -> int:
-        """The number of splits that are applied here and not retracted."""
+        """The number of splits that this replica has applied and not retracted."""
         return self.applied - (self.retracted - self.retracted_unapplied)
 
     @property
     def unsettled(self) -> int:
         """The number of outstanding splits, or 0 if the total is not yet known.
 
-        A split is outstanding until it is applied, is retracted or fails permanently.
+        Splits that have been applied, retracted or marked as failed are no longer outstanding.
         """
         done = self.applied - self.lost + self.dead + self.retracted_unapplied
         return max(0, (self.total or 0) - done)
 
     @property
     def settled(self) -> bool:
-        """True if every split is accounted for and no retractions or counts are missing."""
+        """True if no splits or retractions are pending and no counts have been lost."""
         if self.total is None or self.unsettled or self.lost:
             return False
         return self.retracted >= self.retracted_total
@@ -87,7 +87,7 @@ class JobStatus:
 
     @property
     def comparable(self) -> list[tuple[Any, ...]]:
-        """A summary for comparing replicas. No repair is needed if their summaries match."""
+        """A summary of this status. Replicas with equal summaries do not need repair."""
         return [
             (
                 name,

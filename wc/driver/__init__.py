@@ -1,1 +1,1 @@
-"""The driver, which runs on each host to enqueue its splits and see jobs through to completion."""
+"""The driver, a process on each host that enqueues splits and runs jobs to completion."""

@@ -1,7 +1,7 @@
 """A driver thread that takes periodic checkpoints when durability is set to `checkpoint`.
 
-Redis can schedule its own checkpoints, and does so when no driver is running. However, it only
-reports on the most recent one, and only to the nearest second.
+Redis schedules its own checkpoints when no driver is running. The driver normally does this
+instead, because Redis reports only the most recent checkpoint, with times rounded to whole seconds.
 """
 
 from __future__ import annotations
@@ -35,11 +35,10 @@ BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
 
 
 class CheckpointLoop(threading.Thread):
-    """Takes a checkpoint when a change has been unsaved for ``checkpoint_seconds``.
+    """Takes a checkpoint once Redis has had unsaved changes for ``checkpoint_seconds``.
 
     The checkpoint is postponed while the driver is publishing counts. If ``checkpoint_by_cost`` is
-    set, checkpoints are also spaced out so that the share of time spent on them stays within
-    TIME_FRACTION.
+    set, checkpoints are also spaced out so that they take up at most TIME_FRACTION of the time.
     """
 
     def __init__(

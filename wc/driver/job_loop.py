@@ -100,9 +100,9 @@ class JobRun:
         self._windows = open_windows(replicas, self.own, spec, folder, self._archive)
 
     def run(self, stopping: Callable[[], bool]) -> None:
-        """Run the job until it finishes, it is deleted or ``stopping`` returns True.
+        """Run the job until it finishes or is deleted, retrying after failures.
 
-        Failed iterations are retried.
+        Returns early if ``stopping()`` is true.
         """
         self._report.recorder.start()
         try:
@@ -238,10 +238,10 @@ class JobRun:
     # Sending and tracking splits.
 
     def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
-        """Enqueue as many splits as will fit, and return True once all are enqueued.
+        """Enqueue as many splits as the queue has room for. Return True if none are left.
 
-        The final number of splits is then recorded on the replicas. It is recorded again
-        periodically, in case a replica has lost it.
+        After the last split is enqueued, the total number of splits is written to the replicas. The
+        write is repeated periodically in case a replica loses data.
         """
         origin = status.origins[outbox.origin]
         is_sealed = origin.total is not None and origin.revision >= outbox.manifest.revision
@@ -273,10 +273,11 @@ class JobRun:
         return True
 
     def _retract_for_others(self, status: JobStatus) -> None:
-        """Complete retractions that other hosts' drivers have left pending for too long.
+        """Complete retractions that have stalled on other hosts.
 
         Retracting a compacted split requires its original counts, which hosts keep in an archive. A
-        replacement host starts with an empty archive, but this host may still have the counts.
+        host that has been replaced has lost its archive, but this host may still have a copy of the
+        counts.
         """
         due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
@@ -289,7 +290,10 @@ class JobRun:
     # Finishing the job.
 
     def _end_stream(self) -> bool:
-        """Finalize a stream that is ending. Return True while waiting for other hosts to stop."""
+        """Finalize the stream if it is due to end.
+
+        Returns True if the caller must wait because other hosts are still sending splits.
+        """
         if not isinstance(self.outbox, StreamOutbox):
             return False
         is_due = self.outbox.has_ended or self.folder.is_ending()
@@ -305,11 +309,11 @@ class JobRun:
     def _converged(self, own: JobStatus, away: set[str]) -> bool:
         """Return True if no splits are outstanding and the replicas agree.
 
-        Each replica must match ``own``, the status that is about to be published. The replicas in
-        ``away`` do not have to respond.
+        Each replica is compared with ``own``, the local replica's status. The replicas in ``away``
+        do not have to respond.
 
-        This method also repairs differences. A driver is responsible for its own splits on all
-        replicas, and for all splits on the local replica.
+        If the replicas differ, this method also repairs them. It repairs this host's splits on
+        every replica, and other hosts' splits if the local replica is out of date.
         """
         statuses = self.replicas.ask_all(
             lambda replica: replica.job(self.spec.name).status(self.spec.origins)
@@ -335,10 +339,10 @@ class JobRun:
         return status.settled and all(o.revision >= revision for o in status.origins.values())
 
     def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
-        """Return True if the local replica differs from another and is not catching up.
+        """Return True if the local replica is out of sync and is not catching up.
 
-        Both splits and metadata are compared. This check is necessary because the other drivers
-        stop repairing this replica once they have finished the job.
+        Both splits and metadata are compared. Other drivers stop repairing this replica once they
+        finish the job, so this driver has to detect any remaining differences.
         """
         differs = any(status.comparable != own.comparable for status in statuses.values())
         return self._replica_stall.expired((differs, own.digest), time.monotonic()) and differs
@@ -397,10 +401,10 @@ class JobRun:
         return True
 
     def _sum(self, status: JobStatus) -> Sum | None:
-        """Return the job's totals, possibly limited to the words that will be published.
+        """Return the job's total word counts. Words that will not be published may be omitted.
 
-        Returns None while waiting for another driver to compute the totals, or if this replica has
-        lost counts.
+        Returns None if another driver is still computing the totals, or if this replica has lost
+        some counts.
         """
         if self._leadership.is_follower():
             if (offered := self._leadership.take(status.digest)) is not None:

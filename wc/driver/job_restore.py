@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 
 def restore(replicas: ReplicaSet, config: Config) -> list[str]:
-    """Recreate missing job directories and return the job names. Skips unreachable replicas."""
+    """Recreate missing job directories from the reachable replicas, and return the job names."""
     restored = []
     deleted = tombstones.read(config.jobs)
     jobs = known_jobs(replicas)
@@ -74,9 +74,9 @@ def _restore_job(replicas: ReplicaSet, folder: JobFolder, spec: JobSpec, host: s
 
 
 def publish_earlier_jobs(own: Replica) -> None:
-    """Publish the totals of completed jobs that started before this host joined.
+    """Publish the totals of completed jobs that started before this host joined the cluster.
 
-    Raises Unavailable.
+    Raises Unavailable if the local replica does not respond.
     """
     for spec in own.registry.jobs():
         if own.name in spec.origins or not spec.has_deltas:

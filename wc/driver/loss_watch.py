@@ -1,8 +1,8 @@
 """Track splits that were committed but have since been lost from every replica.
 
-When Redis is killed, it rolls back to its last checkpoint. Repair copies whatever the other
-replicas still have, and workers recount the rest. Workers cannot tell that a split was counted
-before, because the queue either rolled back too or received the split again as if it were new.
+When Redis is killed, it rolls back to its last checkpoint. Repair copies the splits that other
+replicas still have, and workers recount the rest. Workers cannot report these losses, because a
+lost split looks just like a new one in the queue.
 
 The driver therefore remembers which splits have been applied, and checks periodically that they
 still exist. It ignores retracted splits, which are never recounted. A loss goes unnoticed if the
@@ -37,11 +37,11 @@ class LostSplitCounter:
         self._seen = _applied_at_end(folder, origin, manifest)
 
     def add_applied(self, applied: bytes) -> None:
-        """Remember which splits have been applied. The bitmap must omit retracted splits."""
+        """Start tracking the splits in the bitmap ``applied``, which must exclude retractions."""
         self._seen = bitmap.union([self._seen, applied])
 
     def forget(self, seqs: Iterable[int]) -> None:
-        """Forget splits that are being recounted deliberately, so they are not reported as lost."""
+        """Stop tracking these splits so that a deliberate recount is not reported as a loss."""
         marks = bytearray()
         for seq in seqs:
             bitmap.add(marks, seq)
@@ -69,7 +69,7 @@ class LostSplitCounter:
 def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes:
     """Return a bitmap of the splits that had been applied when the job last finished.
 
-    The bitmap is empty if this host has no record of the current revision finishing.
+    The bitmap is empty if this host has no recorded outcome for the current manifest revision.
     """
     ended = folder.earlier_outcome(manifest.revision)
     if ended is None or "dead" not in ended:

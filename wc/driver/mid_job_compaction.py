@@ -95,11 +95,10 @@ class MidJobCompaction:
         return compact(*arguments, drops_when_full=True) or 0
 
     def _limits(self, status: JobStatus) -> dict[str, int]:
-        """Return each host's compaction threshold, as a number of uncompacted splits.
+        """For each host, return how many splits may accumulate before they are compacted.
 
-        A host is omitted if it will never reach its threshold, or if the job will be nearly
-        finished by then. "Nearly finished" means that the number of remaining splits is less than
-        half the threshold.
+        Hosts with too few splits to reach their limit are omitted. So are hosts that would reach it
+        only near the end of the job, when compaction is no longer worthwhile.
         """
         origins = status.origins
         if self._memory is None:

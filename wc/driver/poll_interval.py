@@ -16,10 +16,10 @@ SLOW_FOLD, BACK_OFF = 0.05, 0.4
 
 
 class PollInterval:
-    """A poll interval that grows over time and shrinks as the job nears completion.
+    """A poll interval that grows at first, then shrinks as the job nears completion.
 
-    Polling faster near the end leaves fewer deltas for the final sum, and lets the driver notice
-    promptly when the job is done.
+    Polling faster near the end lets the driver notice promptly when the job is done, and leaves
+    fewer counts to add up at that point.
     """
 
     def __init__(self, started: float) -> None:
@@ -49,12 +49,12 @@ class PollInterval:
         self.seconds = LONGEST
 
     def shorten(self) -> None:
-        """Poll soon, because something is about to change."""
+        """Shorten the poll interval. Call this when the job's state is about to change."""
         self.seconds = min(SHORT_POLL_SECONDS, self.seconds)
 
 
 class StallTimer:
-    """A timer that fires every ``seconds`` for as long as a value stays unchanged."""
+    """A timer that fires repeatedly while a monitored value stays unchanged."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds

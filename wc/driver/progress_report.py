@@ -41,7 +41,7 @@ class ProgressReport:
 
     @property
     def applied(self) -> bytes:
-        """The splits that had been applied as of the last report, excluding retracted ones."""
+        """A bitmap of the applied splits as of the last report, excluding retracted splits."""
         return self._progress.applied
 
     @property
@@ -55,7 +55,7 @@ class ProgressReport:
         return {"files": self._progress.inputs, "bytes": self._progress.counted}
 
     def write(self, **changes: str) -> None:
-        """Write the job's progress. Raises Unavailable."""
+        """Update the progress file. Raises Unavailable if the local replica does not respond."""
         self._write(self._progress.read(self._store) | changes)
 
     def write_failure(self, error: Unavailable) -> None:
@@ -81,11 +81,11 @@ class ProgressReport:
             log.warning("%s: %s", self._folder.name, error)
 
     def note(self, own: JobStatus, away: set[str]) -> None:
-        """Record the last split enqueued locally, and which hosts are holding up the job.
+        """Record how many splits have been enqueued and which hosts are blocking the job.
 
-        Each host must confirm the current manifest revision to the local replica. A host that
-        becomes unreachable before doing so holds up the job, because no other host can tell whether
-        it activated that revision.
+        The job cannot finish until every host has confirmed the current manifest revision. An
+        unreachable host that has not yet done so blocks the job, because the other hosts cannot
+        tell which revision it is using.
         """
         self._high = own.origins[self._host].high
         revision, job = self._outbox.manifest.revision, self._folder.name

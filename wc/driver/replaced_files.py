@@ -1,8 +1,8 @@
-"""Detect and recount files that were replaced partway through being counted.
+"""Detect and recount files that were replaced while they were being counted.
 
-Workers detect changes in size or mtime. This module catches the remaining cases by checking ctime
-(wc/inputs/replaced.py). It compares against the ctime from before the first split was enqueued, so
-clock skew does not matter.
+Workers only detect changes in size or mtime, so this module also checks each file's ctime
+(wc/inputs/replaced.py). The ctime is compared with its value at the start of the job rather than
+with a clock, so clock skew does not matter.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ class ReplacedFiles:
     """Detects when a file that spans several splits is replaced during a job.
 
     A file cannot be recounted if some of its splits are already compacted, or if it has already
-    been recounted MAX_RECOUNTS times. Such files are reported in ``mixed``, which maps the ID of
-    each file's first split to an error. ResultStore.dead uses the same format.
+    been recounted MAX_RECOUNTS times. In that case, an error is stored in ``mixed`` under the ID of
+    the file's first split, in the same format as ``ResultStore.dead``.
     """
 
     def __init__(self, replicas: ReplicaSet, job: str, origin: str, manifest: Manifest) -> None:
@@ -37,7 +37,7 @@ class ReplacedFiles:
         self.mixed: dict[str, dict[str, str]] = {}
 
     def recount(self) -> list[int]:
-        """Discard the counts of files replaced since the last call, and return their splits."""
+        """Discard the counts of newly replaced files, and return the splits to recount."""
         replaced = []
         for file, before in self._changed.items():
             if (changed := inode_changed_ns(file)) not in (0, before):

@@ -39,14 +39,14 @@ FEW_WORDS = 131_072
 
 
 class Sum(NamedTuple):
-    """A job's totals (possibly only for the top words) and its number of distinct words."""
+    """A job's word counts and number of distinct words. The counts may cover only the top words."""
 
     tally: Tally
     distinct: int
 
 
 class SumLeadership:
-    """Chooses the driver that adds up a job's counts, and shares or fetches its result."""
+    """Elects one driver to add up a job's counts, and passes the result to the other drivers."""
 
     def __init__(
         self, replicas: ReplicaSet, own: Replica, job: str, origins: Sequence[str]
@@ -77,7 +77,7 @@ class SumLeadership:
 
     @contextmanager
     def summing(self) -> Iterator[None]:
-        """Send heartbeats while the block runs, so that the other drivers keep waiting."""
+        """Send heartbeats during a `with` block, so that other drivers wait for the sum."""
         done = threading.Event()
 
         def beat() -> None:
@@ -111,16 +111,16 @@ class SumLeadership:
         return total
 
     def withdraw(self) -> None:
-        """Make the shared totals expire soon, leaving other drivers time to read them.
+        """Set the shared totals to expire once other drivers have had time to read them.
 
-        Without this call, they would expire long after the job finished, and that change would
-        trigger an extra Redis checkpoint. A driver that arrives too late computes the totals
-        itself. Raises Unavailable.
+        By default, the totals expire long after the job finishes, which triggers an extra Redis
+        checkpoint. A driver that does not read them in time computes its own totals. Raises
+        Unavailable.
         """
         self._own.job(self._job).withdraw_sum()
 
     def take(self, state: str) -> Sum | None:
-        """Fetch the leader's sum for the digest ``state``, or return None if there is none."""
+        """Return the leader's totals if their digest matches ``state``, or None otherwise."""
         leader = self._leader()
         try:
             offered = leader.job(self._job).offered_sum(state)

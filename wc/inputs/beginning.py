@@ -74,8 +74,8 @@ def examine(
 ) -> tuple[Compression, str]:
     """Check the start of a file and return (compression format, error message).
 
-    The message is empty if the file is valid. ``head`` is the start of the file, and its length is
-    at most BYTES. This runs for every input file, so plain ASCII takes a fast path. Raises OSError.
+    ``head`` holds the file's first few kilobytes. The message is empty if the file is valid.
+    Because every input file is checked, there is a fast path for plain ASCII. Raises OSError.
     """
     kind, content = compression(head) if (special := not _is_ascii_text(head)) else "none", head
     if kind in DECOMPRESSORS:

@@ -33,7 +33,7 @@ PADDING = b"\0\t\n\r\x1a "
 
 
 class Damaged(ValueError):
-    """A compressed file is corrupt, is truncated or has trailing garbage."""
+    """A compressed file is corrupt or truncated, or has trailing garbage."""
 
 
 class Decompressor(Protocol):
@@ -82,7 +82,7 @@ DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
 
 
 class _Content(io.RawIOBase):
-    """A reader that decompresses each stream in a file in turn. Raises Damaged or OSError."""
+    """Reads a file made up of one or more compressed streams. Raises Damaged or OSError."""
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
         self._file, self._kind = file, kind
@@ -131,7 +131,7 @@ class _Content(io.RawIOBase):
         place = f" starting at byte {self._start}" if self._start else ""
         return Damaged(
             f"The {self._kind} data{place} is corrupt or truncated: {sentence(reason)} "
-            "Compress the original text again."
+            "Recreate the compressed file from the original text."
         )
 
 

@@ -181,7 +181,7 @@ def inspect(
             )
         raise InputError(
             f"{printable(path)}: The reported size ({status.st_size} bytes) does not match the "
-            "content, which is typical of files in /proc and /sys. Count a copy of it instead."
+            "content. This is common in /proc and /sys. Copy the file and count the copy instead."
         )
     kind, reason = beginning.examine(path, head, tokenizer, errors)
     if reason:

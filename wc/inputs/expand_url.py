@@ -42,7 +42,7 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
                 matches[name] = system.info(name)
 
     def examine(path: str) -> InputFile | str | None:
-        """Return a valid file's details, or an error message if the file is invalid.
+        """Return a file's metadata, or an error message if the file cannot be counted.
 
         Returns None for a directory.
         """

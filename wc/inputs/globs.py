@@ -1,6 +1,6 @@
-"""Match paths against globs without accessing the files, which may have been deleted.
+"""Match paths against globs without accessing the file system.
 
-A path matches if expanding the glob would have found the file while it existed.
+This follows the same rules as glob expansion, but also works for files that have been deleted.
 """
 
 from __future__ import annotations

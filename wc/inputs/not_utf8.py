@@ -33,7 +33,7 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
     not_ascii = len(text) - len(text.encode("ascii", "ignore"))
     if not_ascii >= 2 * text.count("\ufffd"):
         return (
-            f"is not valid UTF-8 at {place}, although the surrounding text is. Fix the file, or "
+            f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file, or "
             "use --encoding-errors replace."
         )
     line = before.rfind(NEWLINE) + 1
@@ -42,8 +42,8 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
         rest = content[at:][:WORD_BYTES].split()[:1]
         reads = b"".join([begun, *rest])[:WORD_BYTES].decode(encoding, "ignore")
         return (
-            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}, in which the "
-            f"text reads {reads!r}. {conversion(path, kind, encoding)}"
+            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}, which decodes "
+            f"the word at that position as {reads!r}. {conversion(path, kind, encoding)}"
         )
     return (
         f"is not valid UTF-8 at {place}. Check that it is a text file and find out its encoding. "
@@ -52,7 +52,7 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
 
 
 def explain(path: str, offset: int) -> str:
-    """Reread a file to describe the invalid UTF-8 that was found at ``offset`` while counting."""
+    """Describe the invalid UTF-8 at byte ``offset``, rereading the file for context."""
     try:
         with storage.open_file(path) as file:
             kind = compression(file.read(NEAR_BYTES))
@@ -68,7 +68,7 @@ def explain(path: str, offset: int) -> str:
 
 
 def conversion(path: str, kind: Compression, encoding: str) -> str:
-    """Return instructions for converting a file to UTF-8, decompressing it first if necessary."""
+    """Return instructions for converting a file, which may be compressed, to UTF-8."""
     action = "Convert it"
     if storage.is_url(path):
         action, path = "Download it, convert it", path.partition("?")[0].rpartition("/")[2]

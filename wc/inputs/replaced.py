@@ -1,8 +1,8 @@
 """Detect files that may have been replaced without a change in size or mtime.
 
 `cp -p`, `mv` and `rsync --times` preserve the mtime but update the ctime. Changing permissions or
-adding a hard link also updates the ctime, but that only causes a harmless recount. For URLs, the
-version from storage.status is used instead.
+adding a hard link also updates the ctime, but that only causes a harmless recount. Remote files
+have no ctime, so they are compared by version instead (see ``storage.status``).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Generate sample input from the language reference that Python ships for help().
+"""Generate sample input from the text of Python's built-in `help()` topics.
 
-Each file repeats a few chapters so that it takes tens of milliseconds to count, which is long
-enough for a CPU limit to have a visible effect.
+Each file repeats a few topics so that it takes tens of milliseconds to count, which is long enough
+for a CPU limit to have a visible effect.
 """
 
 from __future__ import annotations

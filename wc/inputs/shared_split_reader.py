@@ -35,7 +35,7 @@ class SharedSplitReader(Iterator[bytes]):
         self._pieces.close()
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Convert an offset in the split's data to a file path and an offset in that file."""
+        """Convert an offset within the split to (file path, offset within that file)."""
         index = bisect_right(self._starts, offset) - 1
         return self._files[index].path, offset - self._starts[index]
 

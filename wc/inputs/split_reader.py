@@ -1,8 +1,8 @@
 """Read a split from its file, checking that the file has not changed.
 
 A split must always produce the same counts, so the file's size and mtime are compared with the
-manifest before and after reading. Compressed files cannot be read from the middle, so each forms a
-single split. The same applies when the tokenizer is not splittable.
+manifest before and after reading. A file forms a single split if it is compressed or if the
+tokenizer has to read it from the beginning.
 """
 
 from collections.abc import Generator, Iterator
@@ -38,7 +38,7 @@ class InputChanged(OSError):
 
 
 class BadInput(ValueError):
-    """The file has not changed, but its content is corrupt."""
+    """An input file is corrupt. If it has been modified, InputChanged is raised instead."""
 
 
 class SplitReader(Iterator[bytes]):
@@ -70,7 +70,7 @@ class SplitReader(Iterator[bytes]):
         self._pieces = self._read(split, splittable)
 
     def place(self, offset: int) -> tuple[str, int]:
-        """Convert an offset in the split's data to a file path and an offset in that file."""
+        """Convert an offset within the split to (file path, offset within that file)."""
         return self.path, self.start + offset
 
     def __next__(self) -> bytes:

@@ -68,7 +68,7 @@ def _register() -> None:
 
 
 def filesystem(url: str) -> tuple[Any, str]:
-    """Return the fsspec file system for a URL and the path within it. Raises StorageError."""
+    """Convert a URL to (fsspec file system, path). Raises StorageError on failure."""
     with translate_errors(url):
         _register()
         options = WEB if is_link(url) else {}
@@ -81,7 +81,10 @@ def source(url: str) -> tuple[Any, str]:
 
 
 class _Web:
-    """Fetches HTTP URLs verbatim. fsspec would drop the query string and double-escape %."""
+    """Fetches HTTP URLs exactly as given.
+
+    This is needed because fsspec drops query strings and escapes "%" a second time.
+    """
 
     @staticmethod
     @lru_cache(4)  # each client holds a connection open

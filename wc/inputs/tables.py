@@ -41,8 +41,8 @@ def _formatting_problem(header: Header, text: str, end: bytes) -> str:
         for line in re.split(r"\r*\n|\r", rest)[:2]:
             if COLUMN in names_in(line):
                 return (
-                    f"has two header rows, one with {name!r} and one with {COLUMN!r}. "
-                    "Delete one of them."
+                    f"has two header rows, one with a {name!r} column and one with a {COLUMN!r} "
+                    "column. Delete one of the rows."
                 )
     record = header.layout.record.match(rest)
     is_last = header.column == len(header.names) - 1

@@ -24,11 +24,11 @@ Visit = tuple[str, set[int]]
 
 
 class Walk(Iterable[tuple[str, bool]]):
-    """A single-use iterable of the paths that match an absolute ``pattern``, in any order.
+    """Iterates over the paths that match an absolute glob, in any order. It can be used only once.
 
     Each item is (path, is_regular), where the flag is True if the directory listing shows a regular
-    file. Symlinks to directories are included. Directories that fail with a permission error are
-    collected in ``denied``, and other errors raise OSError.
+    file. Symlinks to directories are included. If permission to read a directory is denied, the
+    directory is added to ``denied``. Other errors raise OSError.
     """
 
     def __init__(self, pattern: str, progress: Callable[[], None] = lambda: None) -> None:
@@ -122,7 +122,10 @@ def _exists(path: str) -> bool:
 
 
 def _topmost_denied(folder: str) -> str:
-    """Return the topmost inaccessible ancestor, or the directory itself if there is none."""
+    """Return the first directory along the path to ``folder`` that cannot be accessed.
+
+    Returns ``folder`` itself if all of its parents are accessible.
+    """
     parts = folder.split("/")
     above = ("/".join(parts[:depth]) for depth in range(2, len(parts)))
     return next((path for path in above if not os.access(path, os.X_OK)), folder or "/")

@@ -48,7 +48,10 @@ class JobFolder:
         return self.path.name
 
     def spec(self) -> JobSpec | None:
-        """Return the specification, or None before the job is activated. Raises SpecError."""
+        """Return the job's specification, or None if the job has not been activated.
+
+        Raises SpecError if the specification is invalid.
+        """
         try:
             return JobSpec.from_json(self._active.read_text())
         except FileNotFoundError:
@@ -120,10 +123,11 @@ class JobFolder:
     ) -> None:
         """Store the job durably, and start it if ``activate`` is true.
 
-        ``peers`` contains the other hosts' file lists as JSON, in case their manifests do not reach
-        this host in time. This can be called repeatedly, even by different controllers, and the
-        last call wins. Raises SpecError if the job has already started or its name belongs to a
-        deleted job.
+        ``peers`` contains the other hosts' file lists as JSON. It is a fallback in case this host
+        does not receive their manifests.
+
+        If a job is prepared more than once, even by different controllers, the last call wins.
+        Raises SpecError if the job has already started or its name belongs to a deleted job.
         """
         if spec.name in tombstones.read(self.path.parent):
             raise SpecError(
@@ -145,9 +149,9 @@ class JobFolder:
     def activate(self, created: float | None = None) -> None:
         """Start a prepared job. From then on, the driver runs it without the controller.
 
-        This is idempotent. If the job's creation time differs from ``created``, another controller
-        has submitted a job with the same name, and SpecError is raised. Raises FileNotFoundError if
-        the job was never prepared.
+        This is idempotent. Raises FileNotFoundError if the job was never prepared. Raises SpecError
+        if its creation time differs from ``created``, which means that another controller has
+        submitted a job with the same name.
         """
         if not self.path.is_dir():
             raise FileNotFoundError(f"{self.path}: No such job.")
@@ -167,11 +171,11 @@ class JobFolder:
             yield
 
     def prepare_revision(self, manifest: Manifest) -> None:
-        """Store the next revision of the manifest durably, without starting it."""
+        """Store the next revision of the manifest durably, without activating it."""
         manifest_file.write(self.path / "manifest.next", manifest)
 
     def activate_revision(self, revision: int) -> None:
-        """Start a prepared revision unless it is already active.
+        """Activate a prepared manifest revision. Does nothing if it is already active.
 
         Raises FileNotFoundError if the revision was never prepared.
         """
@@ -198,7 +202,7 @@ class JobFolder:
         return self.path / "ending"
 
     def is_ending(self) -> bool:
-        """Return True if the driver has not yet completed an ``end_stream`` request."""
+        """Return True if an ``end_stream`` request is still pending."""
         return self._ending.exists()
 
     def replace_manifest(self, manifest: Manifest) -> None:
@@ -207,7 +211,7 @@ class JobFolder:
         self._ending.unlink(missing_ok=True)
 
     def allow_adoption(self, origin: str) -> None:
-        """Let the driver take over the splits of the host ``origin`` until it comes back.
+        """Allow the driver to take over an unreachable host's splits until that host recovers.
 
         Only jobs that use manual repair require this permission.
         """
@@ -253,7 +257,7 @@ class JobFolder:
             path.unlink(missing_ok=True)
 
     def read_waits(self) -> dict[str, str]:
-        """Return {worker: reason} for workers that were waiting within the last WAIT_SECONDS."""
+        """Return {worker: reason for waiting}, ignoring records older than WAIT_SECONDS."""
         reasons = {}
         for path in self.path.glob(f"{_WAIT}*[0-9]"):
             with suppress(FileNotFoundError):
@@ -276,9 +280,10 @@ class JobFolder:
         return self.path / "outcome.earlier.json"
 
     def first_end(self, revision: int) -> dict[str, Any] | None:
-        """Return details of this revision's first completion, or None if there are none.
+        """For a reopened job, return details of when the given revision first finished.
 
-        Returns {} if the details are unknown because the directory was restored from a replica.
+        Returns None if the revision has not finished before, or {} if the details are unknown
+        because the job directory was restored from a replica.
         """
         earlier = self.earlier_outcome(revision)
         if earlier is None:
@@ -289,10 +294,10 @@ class JobFolder:
         return first
 
     def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
-        """Return this revision's outcome from before ``reopen`` was called, or None.
+        """Return the outcome that this revision had before the job was reopened, if any.
 
-        If the directory was restored from a replica, the failed splits are unknown, so the result
-        has no "dead" key.
+        If the job directory was restored from a replica, the list of failed splits (the "dead" key)
+        is missing.
         """
         try:
             earlier: dict[str, Any] = json.loads(self._earlier.read_text())
@@ -301,7 +306,10 @@ class JobFolder:
         return earlier if earlier["revision"] == revision else None
 
     def write_restored(self, revision: int) -> None:
-        """Record that this revision may have finished before the directory was restored."""
+        """Write a placeholder outcome for a job that was restored from a replica.
+
+        The job may already have finished once, but its original outcome has been lost.
+        """
         atomic_file.write(self._earlier, json.dumps({"revision": revision, "first": {}}))
 
 

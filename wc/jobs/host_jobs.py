@@ -1,4 +1,4 @@
-"""List a host's jobs, trusting the disk over Redis, which may have lost data in a restart."""
+"""List a host's jobs, checking the disk as well as Redis because Redis can lose data."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Track how many splits had to be recounted or copied after Redis lost data.
 
-Each process records the losses it sees in its own file in the job directory, so the numbers survive
-both process and Redis restarts. They are used only for reporting. Losses that are repaired before
-any process notices them are not included.
+Each process writes its numbers to a separate file in the job directory, so they survive both
+process and Redis restarts. The numbers are used only for reporting. They do not include losses that
+were repaired before any process noticed them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ KINDS = ("recounted", "copied")
 
 
 def add(folder: Path, process: str, *, recounted: int = 0, copied: int = 0) -> None:
-    """Add to a process's totals. Does nothing if the directory is missing or the disk is full."""
+    """Add to the number of recounted and copied splits reported by ``process``.
+
+    Does nothing if the job directory is missing or the disk is full.
+    """
     if not recounted and not copied:
         return
     path = folder / f"{_LOSSES}{process}"

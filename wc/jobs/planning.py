@@ -1,4 +1,4 @@
-"""Build a manifest from a share, the set of files that planning assigned to one origin.
+"""Build a host's manifest from its share of a job's input files.
 
 A share is a dictionary with these keys:
 
@@ -6,7 +6,7 @@ A share is a dictionary with these keys:
 - "share": the maximum number of small files per split.
 - "shared_bytes": the maximum size of such a split (default: SHARED_BYTES).
 
-The result is deterministic, so any host can compute any origin's manifest from its share.
+The result is deterministic, so every host builds the same manifest from a given share.
 """
 
 from __future__ import annotations

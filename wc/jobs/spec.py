@@ -105,7 +105,7 @@ class JobSpec:
         if self.split_bytes < 1:
             raise SpecError(f"The split size must be at least 1 byte, got {self.split_bytes}.")
         if self.publish < 0:
-            raise SpecError(f"--publish must be positive, or 0 for all words, got {self.publish}.")
+            raise SpecError(f"--publish must be 0 (all words) or greater, got {self.publish}.")
         if self.commit not in COMMITS:
             raise SpecError(f"--commit must be one of {', '.join(COMMITS)}, got {self.commit!r}.")
         if not self.origins:
@@ -150,7 +150,7 @@ class JobSpec:
                         f"Invalid job specification: {field.name} must be of type {field.type}."
                     )
             if not all(isinstance(origin, str) for origin in raw["origins"]):
-                raise SpecError("Invalid job specification: origins must be a list of host names.")
+                raise SpecError("Invalid job specification: 'origins' must be a list of hosts.")
             sequences = {
                 "origins": tuple(raw["origins"]),
                 "encodings": tuple(raw.get("encodings", ())),

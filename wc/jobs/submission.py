@@ -1,9 +1,9 @@
 """Encode and decode the request that the controller sends to prepare a job on a host.
 
-The request is a JSON object containing the host's share of the files (wc/jobs/planning.py), then
-"spec", and finally "peers", which holds the other hosts' shares. Encoding or parsing millions of
-files takes seconds, so the controller encodes each share only once and the host stores "peers"
-without parsing it.
+The request is a JSON object with three parts, in this order: the host's file list
+(wc/jobs/planning.py), the job specification ("spec") and the other hosts' file lists ("peers"). A
+list of millions of files takes seconds to encode or parse, so the controller encodes each list only
+once and the host stores "peers" without parsing it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,11 @@ class Submission:
 
 
 def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
-    """Parse a request into (spec, share, raw peers JSON). Raises ValueError or SpecError."""
+    """Parse a request into the job specification, this host's files and other hosts' files.
+
+    The other hosts' files are returned as unparsed JSON. Raises ValueError or SpecError if the
+    request is invalid.
+    """
     members: dict[str, Any] = {}
     end, peers = 0, "{}"
     while key := KEY.match(request, end):
@@ -46,7 +50,7 @@ def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
             break
         members[key[1]], end = json.JSONDecoder().raw_decode(request, key.end())
     if not members.keys() >= {"spec", "files"}:
-        raise ValueError("Standard input must be a JSON object with the keys spec and files.")
+        raise ValueError("Standard input must be a JSON object with keys named spec and files.")
     return JobSpec.from_json(json.dumps(members.pop("spec"))), members, peers
 
 

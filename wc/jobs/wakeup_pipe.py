@@ -28,7 +28,10 @@ class WakeupPipe:
         self._pipe = os.open(path, os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
 
     def wait(self, seconds: float) -> bool:
-        """Wait up to ``seconds``, and return True if notified since the last call."""
+        """Wait up to ``seconds`` for a notification.
+
+        Returns True if one has arrived since the previous call.
+        """
         notified = bool(select.select([self._pipe], [], [], seconds)[0])
         if notified:
             with suppress(BlockingIOError):

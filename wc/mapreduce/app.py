@@ -166,6 +166,6 @@ def _describe(error: BaseException) -> str:
 
 
 def _line(error: BaseException, path: str) -> int | None:
-    """Return the number of the app's source line that raised the exception, if known."""
+    """Return the line number in the app where the exception was raised, if known."""
     frames = traceback.extract_tb(error.__traceback__)
     return next((frame.lineno for frame in reversed(frames) if frame.filename == path), None)

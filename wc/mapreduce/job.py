@@ -147,7 +147,7 @@ class MapReduceJob:
     ) -> Iterator[tuple[BinaryIO, Path]]:
         """Yield an output file and a scratch directory for one attempt at a task.
 
-        On success, the file is moved to ``path`` unless an earlier attempt already produced it.
+        On success, the file is moved to ``path`` unless another attempt finished first.
         """
         # Only final output needs syncing. Map output can be regenerated.
         is_output = path.parent == self.output
@@ -186,7 +186,7 @@ class MapReduceJob:
 
 
 def _checked(pairs: Iterable[Any], app: App) -> list[tuple[Any, Any]]:
-    """Collect and validate all of a record's pairs before any of them are used.
+    """Validate all the (key, value) pairs produced for a record before any of them are used.
 
     This ensures that a skipped record leaves no partial output.
     """

@@ -89,7 +89,7 @@ class MapOutput:
             self.size += new * (KEY + ITEM) + sum(map(len, islice(reversed(sums), new)))
 
     def limit(self) -> None:
-        """Free memory by combining pairs, then spill them to disk if that was not enough.
+        """Combine the buffered pairs, and spill them to disk if they still use too much memory.
 
         Call this between records once ``size`` exceeds MAX_BYTES. May raise AppError or OSError.
         """
@@ -127,10 +127,10 @@ class MapOutput:
             yield self._encoded(part)
 
     def _encoded(self, part: Iterable[tuple[bytes, Any]]) -> Iterator[Pair]:
-        """Encode the buffered items and yield them as (key, value) pairs.
+        """Encode the buffered output and yield it as (key, value) pairs.
 
-        Each item holds a key and its values. If the app uses `combine = sum`, it holds a key and a
-        total instead.
+        ``part`` contains (key, values) items, or (key, total) items if the app uses `combine =
+        sum`.
         """
         adds = self._app.adds
         for key, values in part:

@@ -54,9 +54,10 @@ class Adoption:
         self.outboxes: dict[str, Outbox] = {}
 
     def stop_stream(self) -> None:
-        """Pause sending other hosts' splits because the stream is ending.
+        """Stop sending splits on behalf of other hosts while the stream is being finalized.
 
-        Sending resumes once the final manifest is available (see StreamOutbox.finish).
+        Any remaining splits are sent once the final manifest is available (see
+        StreamOutbox.finish).
         """
         self._is_stopped = True
         for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
@@ -67,10 +68,10 @@ class Adoption:
         return {r.name for r in self._replicas.all if r.unavailable_seconds() > self._after}
 
     def update(self, away: set[str]) -> set[str]:
-        """Take over the splits of unreachable hosts, and hand them back when a host returns.
+        """Take over the splits of unreachable hosts, and hand them back when the hosts recover.
 
-        Taking over requires a copy of the host's manifest on the local replica. Returns the hosts
-        for which that copy is missing. Raises Unavailable.
+        Returns the hosts whose splits could not be taken over because the local replica has no copy
+        of their manifests. Raises Unavailable.
         """
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
         adopted = set(filter(self._is_allowed, adopted))
@@ -93,8 +94,8 @@ class Adoption:
     def _is_adopter(self) -> bool:
         """Return True if this host is responsible for the splits of unreachable hosts.
 
-        That role goes to the job's first reachable host in name order, provided that the input
-        files are shared.
+        Of the job's reachable hosts, the one whose name sorts first is responsible. No host takes
+        over unless the input files are shared.
         """
         present = [o for o in self._spec.origins if self._replicas.by_name[o].available()]
         return self._spec.shared and self._own.name == min(present, default="")

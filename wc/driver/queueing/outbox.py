@@ -67,7 +67,7 @@ class Outbox:
         )
 
     def enqueue(self, high: int) -> bool:
-        """Enqueue as many splits as will fit, starting after split number ``high``.
+        """Fill the queue with splits, starting after split number ``high``.
 
         Returns True if all splits are enqueued, or False if some are left for a later call.
         """
@@ -114,14 +114,14 @@ class Outbox:
             )
 
     def restore(self) -> None:
-        """Let workers claim every queued split that is not currently leased.
+        """Make all queued splits available to workers again, except splits that are leased.
 
         This works even if another Redis client has modified the queue's consumer group.
         """
         self._queue.requeue(self.origin, [])
 
     def seal(self) -> None:
-        """Seal the manifest by recording its final split count on all replicas."""
+        """Mark the manifest as fully enqueued by recording its split count on all replicas."""
         manifest, retracted = self.manifest, self.retracted()
         self._replicas.ask_all(
             lambda replica: replica.job(self._job).seal(
@@ -200,7 +200,7 @@ class Outbox:
             self._refused[replica.name] = refused
 
     def _settled_anywhere(self) -> bytes:
-        """Return a bitmap of the splits that are retracted, or applied on any replica."""
+        """Return a bitmap of the splits that have been applied or retracted anywhere."""
         answers = self._replicas.ask_all(
             lambda replica: replica.job(self._job).dot_sets(self.origin)
         )
@@ -214,9 +214,9 @@ class Outbox:
 def _batches(
     splits: Iterable[tuple[int, Split]],
 ) -> Iterator[tuple[list[tuple[int, Split]], int]]:
-    """Group splits into batches, and yield (batch, n) pairs.
+    """Group splits into batches for enqueuing.
 
-    n is the largest number of files in any one of the batch's splits.
+    Yields (batch, n) pairs, where n is the maximum number of files per split in that batch.
     """
     batch: list[tuple[int, Split]] = []
     files = max_files = 0

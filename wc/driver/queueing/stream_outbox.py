@@ -90,7 +90,10 @@ class StreamOutbox(Outbox):
             self._requeued_at, self._earlier_high = time.monotonic(), high
 
     def _close_windows(self) -> None:
-        """Finalize the time windows that have ended, if this host watches the directory."""
+        """Finalize the stream's completed time windows.
+
+        Does nothing unless this host is watching a directory for new files.
+        """
         if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
             status = self._home.job(self._job).status(self._origins)
@@ -100,7 +103,7 @@ class StreamOutbox(Outbox):
         return self.injector.figures()
 
     def retracted(self) -> int:
-        """Ask the queue's replica how many splits were dropped. Raises Unavailable."""
+        """Return the number of dropped splits. Raises Unavailable if Redis does not respond."""
         store = self._home.job(self._job)
         return store.status([self.origin]).origins[self.origin].retracted
 

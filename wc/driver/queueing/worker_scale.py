@@ -24,7 +24,7 @@ BUSY_SECONDS, IDLE_SECONDS = 3, 10
 
 
 class WorkerScale:
-    """Sends requests for workers. A request that is not repeated expires after 15 seconds."""
+    """Requests workers from the host's scaler. Requests expire after 15 seconds unless renewed."""
 
     def __init__(self, config: Config) -> None:
         self._possible = config.workers_most > config.workers_per_host
@@ -54,9 +54,9 @@ class WorkerDemand:
     def decide(self, in_flight: int, limit: int, running_now: int) -> int:
         """Return the number of workers to run. Call this once per second.
 
-        The pool is considered busy when ``in_flight`` exceeds both half of ``limit`` and the number
-        of running workers. It is idle when at least two workers have nothing to do, so that
-        removing one still leaves a spare.
+        The pool is considered busy when ``in_flight`` is greater than both ``limit / 2`` and
+        ``running_now``. It is considered idle when at least two workers have nothing to do, because
+        one can then be removed while the other remains as a spare.
         """
         busy = in_flight > max(limit / 2, running_now)
         idle = in_flight <= running_now - 2

@@ -68,17 +68,17 @@ class Manifest:
 
     @property
     def files(self) -> int:
-        """The number of files, excluding retracted ones.
+        """The number of input files, excluding retracted files.
 
-        For a stream, this is the number of inputs.
+        In a stream, a file is counted each time it is sent, as is each batch of records.
         """
         return len(self.live)
 
     def inputs_until(self, seq: int) -> int:
-        """Return the number of inputs in splits 1 to ``seq``.
+        """Return the number of inputs in the first ``seq`` splits.
 
-        This class treats each split as one input. StreamManifest counts the individual files
-        instead.
+        In an ordinary job, each split counts as one input. StreamManifest overrides this method to
+        count individual files.
         """
         return seq
 
@@ -89,8 +89,8 @@ class Manifest:
     def revise(self, revision: int, retract: Iterable[str], added: Iterable[Entry]) -> Manifest:
         """Return a new revision that retracts the paths in ``retract`` and appends ``added``.
 
-        Files that share a split with a retracted file are appended again, before ``added``. Raises
-        ValueError if a path is unknown or already retracted.
+        Retracting a file retracts its whole split, so any other files in that split are added back
+        ahead of the new files. Raises ValueError if a path is unknown or already retracted.
         """
         names = set(retract)
         if unknown := names - {file.path for file in self.live}:
@@ -159,7 +159,7 @@ class Manifest:
 
 
 def files_of(entry: Entry) -> tuple[InputFile, ...]:
-    """Return an entry's files as a tuple."""
+    """Return the files in a manifest entry as a tuple."""
     return (entry,) if isinstance(entry, InputFile) else entry
 
 
@@ -169,7 +169,7 @@ def entry_of(files: Sequence[InputFile]) -> Entry:
 
 
 def is_retracted(entry: Entry) -> bool:
-    """Return True if the entry's splits are retracted."""
+    """Return True if a manifest entry has been retracted."""
     return files_of(entry)[0].retracted
 
 

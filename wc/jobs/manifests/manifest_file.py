@@ -44,7 +44,7 @@ def _entry(row: list[Any]) -> Entry:
 
 
 def _rows(manifest: Manifest) -> list[Any]:
-    """Return the header row and one row per entry, without the closing split count."""
+    """Convert a manifest to JSON rows, except for the final row that holds the split count."""
     if isinstance(manifest, StreamManifest):
         stream = {
             "schedule": msgspec.to_builtins(manifest.schedule),
@@ -139,7 +139,7 @@ def write(path: Path, manifest: Manifest) -> None:
 
 
 def read(path: Path) -> Manifest:
-    """Read a manifest. Raises ManifestError, or FileNotFoundError if there is none."""
+    """Read a manifest. Raises ManifestError if it is invalid, or FileNotFoundError if missing."""
     return _parse(path.read_bytes(), str(path))
 
 

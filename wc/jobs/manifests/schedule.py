@@ -1,8 +1,8 @@
-"""A stream's schedule, which sets when inputs are due regardless of how fast they are counted.
+"""The schedule that determines when a stream's inputs are due to be sent.
 
-Time is divided into ticks. All inputs in a tick are due at its start, so they can be sent together.
-The schedule is deterministic, so every host computes the same one and can resume it after a
-restart.
+Time is divided into ticks, and all inputs in a tick are sent together when the tick starts. The
+schedule is deterministic and does not depend on how fast the workers are. Every host therefore
+computes the same schedule and can resume it after a restart.
 """
 
 from __future__ import annotations

@@ -20,11 +20,11 @@ def group_small_files(
 ) -> list[Entry]:
     """Build manifest entries, combining small files into groups that share a split.
 
-    ``max_files`` limits the number of files in a group, and ``shared_bytes`` limits its size. Set
-    ``max_files`` to 1 to disable grouping.
+    ``max_files`` limits the number of files in a group, and ``shared_bytes`` limits their combined
+    size. Set ``max_files`` to 1 to disable grouping.
 
-    A file has its own entry if it is too large, is remote, must be read whole or starts with a byte
-    order mark. The small files on either side of it can still be grouped together.
+    Large files, remote files, files that must be read whole and files with a byte order mark are
+    never grouped. The files in a group do not have to be adjacent in ``files``.
     """
     limit = min(shared_bytes, split_bytes)
     entries: list[Entry] = []

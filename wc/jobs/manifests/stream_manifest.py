@@ -26,9 +26,9 @@ SHARED_FILES = 256
 class StreamManifest(Manifest):
     """One host's manifest for a stream.
 
-    If the schedule repeats an input, its words are counted again each time. ``index`` is the host's
-    position, and ``of`` is the number of hosts. ``total`` limits the number of splits if the stream
-    was stopped early.
+    ``index`` is the host's position in the list of hosts, and ``of`` is the length of that list.
+    ``total`` limits the number of splits if the stream was stopped early. In a looping stream, an
+    input's words are counted every time it is sent.
     """
 
     def __init__(
@@ -99,12 +99,12 @@ class StreamManifest(Manifest):
         return self._latest.get(path, 0)
 
     def contains(self, file: FileSplit) -> bool:
-        """Return True if ``file`` matches the latest recorded version of its path."""
+        """Return True if ``file`` is in the manifest and has not changed since it was added."""
         seq = self.latest(file.path)
         return seq > 0 and self.inputs[seq - 1] == file
 
     def retract_renamed(self, seq: int) -> None:
-        """Retract a renamed file's split, unless a newer version has already replaced it."""
+        """Retract a renamed file's split, unless a newer version of the file has been added."""
         self.renamed.append(seq)
         path = self.inputs[seq - 1].path
         if self.latest(path) == seq:
@@ -131,21 +131,15 @@ class StreamManifest(Manifest):
         return self._inputs[seq]
 
     def bytes_until(self, seq: int) -> int:
-        """Return the number of bytes in splits 1..seq."""
+        """Return the combined size of the first ``seq`` splits, in bytes."""
         return self._bytes[seq]
 
     def due_before(self, seconds: float) -> int:
-        """Return the number of the last split that is due within ``seconds`` of the start.
-
-        Returns 0 if no split is due that early.
-        """
+        """Return how many splits are due within ``seconds`` of the start of the stream."""
         return min(self.total, bisect_left(self.due, seconds - TICK / 2))
 
     def due_until(self, now: float) -> int:
-        """Return the number of the last split that is due by the Unix time ``now``.
-
-        Returns 0 if no split is due yet.
-        """
+        """Return how many splits are due by ``now``, which is a Unix timestamp."""
         return min(self.total, bisect_right(self.due, now - self.schedule.begins))
 
     def due_at(self, seq: int) -> float:
