@@ -70,7 +70,7 @@ class LabCluster(Bed):
         """Record the theory behind the experiment (see theory.py).
 
         ``why`` is a two-sentence explanation, and ``expected`` optionally gives a prediction for
-        each variant.
+        each arm.
         """
         self.why, self.expected = why, expected or {}
 
@@ -95,7 +95,7 @@ class LabCluster(Bed):
             self._faults.append(began)
 
     def inject_during(self, job: str, faults: Sequence[str]) -> None:
-        """Wait for another command to start the job, then inject the faults."""
+        """Wait until a job has started, then inject the given faults."""
         inventory = open_inventory(str(self.inventory))
         recording = Path(inventory.folder(inventory.hosts[0]), "jobs", job, "samples.jsonl")
         until = time.monotonic() + STARTUP_SECONDS
@@ -114,9 +114,9 @@ class LabCluster(Bed):
             self.fab(*heal.split())
 
     def straggler(self, percent: float) -> AbstractContextManager[None]:
-        """Temporarily limit one worker to ``percent`` of the other workers' speed.
+        """Temporarily slow one worker down to a percentage of the other workers' speed.
 
-        The cluster must have been provisioned with ``slow`` set.
+        The cluster must have been provisioned with the ``slow`` option.
         """
         if percent == 100:
             return nullcontext()
@@ -124,9 +124,9 @@ class LabCluster(Bed):
         return self.broken(f"{limit} {SLOW * percent / 100:g}", f"{limit} {SLOW}")
 
     def check_faults(self, job: str) -> None:
-        """Record how a job was affected by each fault injected since the last call.
+        """Record how the newly injected faults affected a job.
 
-        Raises FaultMissed if a fault was injected too late to affect the job.
+        Raises FaultMissed if a fault was injected too late to have any effect.
         """
         faults, self._faults = self._faults, []
         if not faults:
@@ -150,9 +150,9 @@ class LabCluster(Bed):
     ) -> Answer:
         """Run a job, verify its counts, and return the final output of `start-job --json`.
 
-        The ``faults`` commands run during the job, and the ``heal`` command runs after it. Set
-        ``under_way`` to delay the faults until the first counts are committed. Before that, workers
-        may not have claimed a split yet, and Redis has no counts to lose.
+        ``faults`` lists commands to run during the job, and ``heal`` is a command to run
+        afterwards. Set ``under_way`` to delay the faults until the first split is committed, so
+        that there is work for them to disrupt.
         """
         name = self.new_name()
         self.fab("start-job", "--input", pattern, "--name", name, *options, "--no-wait")
@@ -234,7 +234,7 @@ class LabCluster(Bed):
         seconds = time.monotonic() - began
         self.compared = True
         if self._printed.setdefault(pattern, printed) != printed:
-            self.wrong.append(f"The counts printed by {name} differ from those of the first run.")
+            self.wrong.append(f"{name} printed counts that do not match the first run.")
         return seconds
 
     def commit_ms(self, name: str) -> float:

@@ -1,4 +1,4 @@
-"""Display names for the arms (variants) and units of the built-in experiments.
+"""Display names for the arms and units of the built-in experiments.
 
 Arm labels and units appear in --json output and in stored results, so they cannot change. This
 module maps them to the wording used in answers, tables and charts.
@@ -90,7 +90,7 @@ OLDER_QUESTIONS = {
 
 
 def arm_name(experiment: str, label: str) -> str:
-    """Return the display name for one of an experiment's variants."""
+    """Return the display name for one arm of an experiment."""
     for pattern, replacement in ARMS.get(experiment, {}).items():
         if match := re.fullmatch(pattern, label):
             return match.expand(replacement)
@@ -98,5 +98,5 @@ def arm_name(experiment: str, label: str) -> str:
 
 
 def is_older_wording(experiment: str, question: str) -> bool:
-    """Return whether ``question`` is an older wording of a built-in experiment's question."""
+    """Return whether an older version of a built-in experiment used this question text."""
     return crc32(f"{experiment} {question}".encode()) in OLDER_QUESTIONS

@@ -1,4 +1,4 @@
-"""Define experiments, which answer a yes/no question by comparing variants called arms."""
+"""Define experiments, which answer a yes/no question by comparing configurations called arms."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ OWN = "Your own questions"
 class Experiment:
     """An experiment defined with the `experiment` decorator.
 
-    ``unit`` is the unit of its measurements. If ``speed_up`` is true, the measurements are parallel
-    efficiencies, and each arm's label starts with its number of workers. ``file`` is empty for
-    built-in experiments.
+    - ``unit``: the unit of measurement.
+    - ``speed_up``: whether the experiment measures parallel efficiency. If so, each arm's label
+      must start with the number of workers.
+    - ``file``: the file that defines the experiment, or "" if it is built in.
     """
 
     name: str
@@ -47,7 +48,7 @@ def experiment(
 
     The experiment is named after the function. ``yes`` sets the condition for answering yes:
 
-    - "higher" or "lower": an arm (variant) measures higher or lower than the first arm.
+    - "higher" or "lower": an arm's result is higher (or lower) than the first arm's result.
     - "right": all word counts are correct.
 
     Raises ValueError if ``yes`` has any other value, or if the docstring is missing.
@@ -68,7 +69,7 @@ def experiment(
 
 
 def groups(arms: Arms) -> list[Mapping[str, Measure]]:
-    """Return an experiment's arms (variants) in groups. Arms are compared within a group."""
+    """Return an experiment's arms as a list of groups. Only arms in the same group are compared."""
     return [arms] if isinstance(arms, Mapping) else list(arms)
 
 

@@ -46,7 +46,7 @@ def _bars(result: Result) -> Figure:
 
 
 def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
-    """Draw one stacked bar per variant, showing its correct, wrong and inconclusive runs."""
+    """Draw a stacked bar chart of each arm's correct, wrong and inconclusive runs."""
     for position, verdicts in enumerate(arms):
         starts = [0, verdicts.correct, verdicts.correct + verdicts.wrong]
         axes.barh(position, list(verdicts), left=starts, color=VERDICT_COLORS)
@@ -57,7 +57,7 @@ def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
 
 
 def _speed_up(result: Result) -> Figure:
-    """Plot the measured and ideal speed-up and efficiency against the number of workers."""
+    """Plot speed-up and efficiency against the number of workers, alongside the ideal values."""
     from matplotlib.figure import Figure  # noqa: PLC0415 - slow to import
 
     workers = [int(label.split()[0]) for label in result.figures]

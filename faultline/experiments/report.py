@@ -97,7 +97,7 @@ def _image(path: Path, text: str) -> str:
 
 
 def table(result: Result) -> list[list[str]]:
-    """Return a header row and one row per experiment variant, omitting empty columns."""
+    """Return a results table with a header and one row per arm, omitting empty columns."""
     ratios = {item.label: item for item in compare(result)}
     verdicts = verdicts_by_arm(result)
     rows = [["", "counts", result.unit_name, "individual runs", "ratio", "baseline"]]
@@ -126,8 +126,8 @@ def method(result: Result) -> str:
     """Return the report's "Method" paragraph, which describes how a result was measured."""
     sentences = [
         *([f"The setup was {'; '.join(result.conditions)}"] if result.conditions else []),
-        f"Each arm ran {format_times(result.runs)}, in random order (seed {result.seed})",
-        *(["Ratios compare runs from the same round"] if compare(result) else []),
+        f"The arms ran {format_times(result.runs)} each, in random order (seed {result.seed})",
+        *(["Ratios were computed within each round"] if compare(result) else []),
         _background_load(result),
         *(["Every word was checked against a serial count"] if result.compared else []),
         f"Measured on {result.machine}",
@@ -145,7 +145,7 @@ def _background_load(result: Result) -> str:
 
 
 def _timelines(result: Result) -> list[tuple[str, str]]:
-    """Return a (variant name, image file name) pair for each timeline chart in a result."""
+    """Return an (arm name, image file name) pair for each timeline chart in a result."""
     arms = [arm for arm in result.figures if arm in result.timelines]
     return [(result.arm_name(arm), result.timelines[arm]) for arm in arms]
 

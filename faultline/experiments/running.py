@@ -1,4 +1,4 @@
-"""Run an experiment's arms (variants) one at a time, in a different order each round.
+"""Run an experiment's arms one at a time, in a different order each round.
 
 Each measurement is saved immediately, so that an interrupted experiment can be resumed. Runs with
 too much background load are repeated at the end, when the load has had time to subside.
@@ -63,7 +63,7 @@ def run(
     seed: int,
     show: Callable[[str], None],
 ) -> Result:
-    """Run an experiment, taking ``runs`` measurements of each variant.
+    """Run an experiment, measuring each arm ``runs`` times.
 
     ``show`` is called with progress messages. If a job finishes before a fault can affect it, the
     whole experiment restarts with twice the workload. Raises CommandError.
@@ -140,7 +140,8 @@ def _measure_until_quiet(
 def _is_worth_repeating(result: Result) -> bool:
     """Return whether to repeat the runs that were skewed by background load.
 
-    If any run was invalid, none are repeated, because a new result could hide a wrong count.
+    Nothing is repeated if any run was invalid, because overwriting that run could hide a wrong
+    count.
     """
     return result.is_withheld and not result.wrong
 
@@ -161,9 +162,10 @@ def _measure(
     folder: Path,
     show: Callable[[str], None],
 ) -> None:
-    """Take the measurements that ``result`` is still missing.
+    """Take an experiment's remaining measurements.
 
-    If none are missing, repeat the ones that were skewed by background load. Raises CommandError.
+    If the experiment is already complete, repeat the runs that were skewed by background load.
+    Raises CommandError.
     """
     began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [
@@ -207,7 +209,7 @@ def _measure(
 
 
 def _add_theory(result: Result, lab: LabCluster) -> None:
-    """Add the predictions to a result. Raises UsageError if one names an unknown variant."""
+    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
     medians = {label: statistics.median(values) for label, values in result.figures.items()}
     expected = lab.expected(medians) if callable(lab.expected) else lab.expected
     if unknown := expected.keys() - medians.keys():
@@ -219,10 +221,10 @@ def _add_theory(result: Result, lab: LabCluster) -> None:
 
 
 def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
-    """Return the order in which to run an experiment's arms (variants) in one round.
+    """Return the order in which to run an experiment's arms in one round.
 
-    The list is randomly rotated and possibly reversed, rather than shuffled. This avoids slow
-    reprovisioning, because adjacent arms often use the same cluster settings.
+    The list is randomly rotated and possibly reversed, rather than shuffled. Adjacent arms often
+    use the same cluster settings, so keeping them together avoids slow reprovisioning.
     """
     rng = random.Random(f"{seed} {number}")  # noqa: S311
     labels = list(arms)

@@ -12,7 +12,7 @@ LINES, LINE_WORDS, VOCABULARY = 1200, 100, 20_000
 
 
 def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
-    """Create a directory of text files if it does not exist, and return a glob for the files.
+    """Generate a directory of text files, unless it already exists. Return a glob for the files.
 
     ``megabytes`` is their total size, and ``sizes`` gives their relative sizes.
     """

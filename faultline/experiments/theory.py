@@ -30,7 +30,7 @@ Expectations = Mapping[str, Expected] | Callable[[Mapping[str, float]], Mapping[
 
 
 def ratio(low: float | None, high: float | None) -> Expected:
-    """Predict that a variant will measure between ``low`` and ``high`` times its baseline.
+    """Predict that a result will be between ``low`` and ``high`` times the baseline.
 
     Pass None to omit a bound.
     """
@@ -38,30 +38,30 @@ def ratio(low: float | None, high: float | None) -> Expected:
 
 
 def about(value: float) -> Expected:
-    """Predict that a variant will measure about ``value`` times its baseline."""
+    """Predict that a result will be about ``value`` times the baseline."""
     return ratio(value, value)
 
 
 def figure(low: float | None, high: float | None) -> Expected:
-    """Predict that a variant will measure between ``low`` and ``high``.
+    """Predict that a result will be between ``low`` and ``high``.
 
-    The bounds are in the experiment's unit. Pass None to omit a bound.
+    The bounds use the same unit as the experiment's measurements. Pass None to omit a bound.
     """
     return Expected(kind="figure", low=low, high=high)
 
 
 class Check(NamedTuple):
-    """The ratio or value measured for one variant, and whether it matches the prediction."""
+    """A measured value or ratio, and whether it matches the prediction."""
 
     measured: float
     agrees: Literal["yes", "no", "not clear"]
 
 
 def checks(result: Result) -> dict[str, Check]:
-    """Check each arm (variant) against its prediction, skipping arms with invalid runs.
+    """Check each arm of an experiment against its prediction, skipping arms with invalid runs.
 
     The predicted range is first widened by TOLERANCE. An arm agrees with the prediction if its
-    median is inside that range, and disagrees only if its whole confidence interval is outside it.
+    median is in that range. It disagrees only if its entire confidence interval is out of range.
     """
     found = {}
     ratios = {item.label: item for item in compare(result)}
@@ -103,10 +103,7 @@ def agrees(result: Result) -> bool | None:
 
 
 def explanation(result: Result) -> str:
-    """Explain an experiment's result.
-
-    The theory is only given as the explanation if the measurements support it.
-    """
+    """Describe the theory behind an experiment, and whether the measurements support it."""
     if not result.why or not result.complete:
         return ""
     verb = "take" if ratio_adjective(result.unit) == "long" else "be"
@@ -136,10 +133,7 @@ def explanation(result: Result) -> str:
         " With only one run, this may be due to chance." if against and result.runs == 1 else ""
     )
     observed = format_list(against) or "the counts were wrong"
-    return (
-        f"The measurement disagrees with theory: {observed}.{chance} "
-        f"The theory was as follows. {theory}"
-    )
+    return f"The measurement disagrees with theory: {observed}.{chance} Expected behavior: {theory}"
 
 
 def _subject(result: Result, label: str) -> str:

@@ -99,7 +99,7 @@ class Healed(Answer):
 
 
 def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the targets that a fault command actually affected, given its result."""
+    """Extract the affected targets from a fault command's result."""
     if answer.get("dry_run"):
         return []
     failed = {error["target"] for error in answer.get("errors", ())}

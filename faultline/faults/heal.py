@@ -22,9 +22,9 @@ CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 def heal(
     inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
 ) -> FaultReport[Healed]:
-    """Heal the faults with the given IDs.
+    """Heal the faults with the given IDs, or all partitions if no IDs are given.
 
-    With no IDs, heal all partitions, or all faults of any kind if ``every`` is set.
+    Set ``every`` to heal all active faults instead.
     """
     for name in ids:
         if not any(kind.owns(name) for kind in KINDS.values()):

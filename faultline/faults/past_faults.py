@@ -1,4 +1,4 @@
-"""`fab faults`: list recent faults, whether active or healed, and unexpected program exits."""
+"""`fab faults`: list recent faults and unexpected program exits."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ FULL_SECONDS = 3.0
 
 
 class Exit(TypedDict):
-    """A record that a user's program exited without a fault or command causing it to."""
+    """An unexpected exit of a user's program (not caused by a fault or a command)."""
 
     host: str
     process: str

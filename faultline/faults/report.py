@@ -60,8 +60,8 @@ class FaultReport(Generic[A]):
 
 
 def interrupted(ids: Iterable[str]) -> Interrupted:
-    """Build the error to raise if the user presses Ctrl-C after these faults have been sent."""
+    """Build the error for a command that was interrupted after it had sent faults to the hosts."""
     return Interrupted(
-        "Interrupted, but the fault may stay active until its deadline. Run `fab heal --only"
+        "Interrupted. The fault may stay active until its deadline. Run `fab heal --only"
         f" {','.join(dict.fromkeys(ids))}` to end it now."
     )

@@ -21,7 +21,7 @@ COMMANDS = tuple(
 
 
 def ended_by(words: Sequence[str]) -> Kind | None:
-    """Return the kind of fault that a command line heals, or None if it does not heal any."""
+    """Return the kind of fault that a command heals, or None if it is not a healing command."""
     for kind in KINDS.values():
         command, *options = kind.ends.split() or [""]
         # `kill --process redis --off` is the long form of `kill-redis --off`.

@@ -1,9 +1,9 @@
 """Select the processes that a fault targets, using the names shown in `fab status`.
 
-The default target is the first matching process on the first host, or on each host given with
-`--host`. `--all` selects every process that matches `--host` and `--worker`. `--random` picks one,
-using a seed so that the choice can be reproduced. Extra workers only run on demand, so they must be
-selected explicitly.
+By default, the target is the first matching process on the first host. With `--host`, one process
+is selected on each of the given hosts. `--all` selects every matching process, and `--random` picks
+one using a reproducible seed. Extra workers only run on demand, so they must be selected
+explicitly.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from provision.reporting.exit_codes import UsageError
 class Target:
     """A supervised program on a specific host.
 
-    `name` is the name shown in `fab status`, such as worker-0 or redis, or HOST for the whole host.
+    `name` is the name shown in `fab status`, such as "worker-0" or "redis". The special value HOST
+    refers to the whole host.
     """
 
     inventory: Inventory
@@ -42,7 +43,7 @@ class Target:
 
     @property
     def program(self) -> str:
-        """The program name, which is `worker` for every worker."""
+        """The program name. All workers share the name "worker"."""
         return "worker" if self.name.startswith("worker-") else self.name
 
     @property
@@ -95,8 +96,8 @@ def select(
 def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
     """Return the processes called `name` that match --host and --worker.
 
-    The name "worker" matches all workers, and is the default if --worker is given. Otherwise, if
-    the inventory defines exactly one user program, that program is the default.
+    The name "worker" matches all workers. If no name is given, it defaults to "worker" when
+    --worker is used, and otherwise to the user's program if there is only one.
     """
     inventory = request.inventory
     names = {

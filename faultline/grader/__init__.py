@@ -1,1 +1,1 @@
-"""Grade student submissions for `fab grade`. Runs on the controller, except for sandbox/."""
+"""Grade student submissions for `fab grade`. Everything but sandbox/ runs on the controller."""

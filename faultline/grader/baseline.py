@@ -1,7 +1,7 @@
 """Use a submission's own fault-free result as the baseline for the fault tests.
 
-A submission that tokenizes text differently can still be fault-tolerant. Its counts under faults
-are therefore compared with its own baseline, provided that the baseline covers every file.
+This lets a submission pass those tests even if it tokenizes text differently. A baseline is only
+accepted if it includes words from every input file.
 """
 
 from __future__ import annotations
@@ -113,8 +113,8 @@ def _is_cut_short(outcome: Outcome) -> bool:
 def _undercounted_files(expected: Expected, counts: Mapping[str, int]) -> list[str]:
     """Return the files that a submission appears to have skipped.
 
-    A file is included if all of its words are undercounted, even when case and punctuation are
-    ignored.
+    A file is considered skipped if the count for every word in it is too low, even after ignoring
+    case and punctuation.
     """
     undercounted = [name for name, words in expected.items() if words]
     forms: tuple[Callable[[str], str], ...] = (str, lambda word: re.sub(r"\W", "", word).lower())

@@ -98,7 +98,7 @@ def _takeover(outcome: Outcome) -> str:
 def _still_running(workers: int) -> str:
     if workers:
         return f"{workers} of the submission's processes did not exit."
-    return "The workers had exited, but the client was still waiting for a call or a thread."
+    return "The workers had exited, but the client was still blocked in a call or on a thread."
 
 
 def _counts(
@@ -129,7 +129,7 @@ def _counts(
     if outcome.single_write and (high or is_final):
         yield (
             f"A worker sent {outcome.single_write} outside a Redis function or transaction, so "
-            "adding a file's counts and acknowledging the file is not atomic."
+            "its commit is not atomic. Add the counts and acknowledge the file in a single step."
         )
 
 

@@ -1,4 +1,4 @@
-"""Set up the Python interpreter, packages and Redis server that submissions run with."""
+"""Set up the Python interpreter, packages and Redis server used to run submissions."""
 
 from __future__ import annotations
 

@@ -35,8 +35,7 @@ class GradedRun:
     """One run of a submission, with its verdict.
 
     ``number`` identifies the run and is also its random seed. ``limit`` is the timeout in seconds.
-    ``words`` says whether the submission counts correctly without faults, as far as was known when
-    this run finished.
+    ``words`` is the verdict so far on whether the submission counts correctly without faults.
     """
 
     submission: str
@@ -58,8 +57,8 @@ class Data:
     def __init__(self, pattern: str, copies: Path | None = None) -> None:
         """Compute the expected counts. Raises UsageError if no files match.
 
-        Submissions accept only one plain glob, so files that match a pattern like `{a,b}` are first
-        copied to the new directory ``copies``.
+        Submissions only understand simple globs. If the pattern uses syntax such as `{a,b}`, the
+        matching files are first copied into the ``copies`` directory.
         """
         try:
             globs = patterns([pattern.removeprefix(FILE)])

@@ -45,9 +45,9 @@ def judge(
 ) -> RunVerdict:
     """Check a run's outcome and return the verdict.
 
-    ``expected`` maps each file name to its word counts, and the run's counts are compared with the
-    totals over all files. To compare them with the submission's fault-free counts instead, pass
-    those as ``own``.
+    ``expected`` maps each file name to its word counts. By default, the run must match the sum of
+    these counts. If the submission's own fault-free counts are passed as ``own``, it must match
+    those instead.
     """
     if outcome.grader_failed:
         return RunVerdict("unknown", 0, {}, outcome.ended)
@@ -82,8 +82,7 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
     if not outcome.complete:
         return (
             "The grader could not find the sorted set of counts, so it checked only the "
-            f"{plural(len(outcome.counts), 'word')} that the client printed. It found no errors "
-            "there."
+            f"{plural(len(outcome.counts), 'word')} that the client printed. No errors were found."
         )
     return f"The counts are correct, but {MISSED}." if MISSED in outcome.broken else ""
 
@@ -108,7 +107,7 @@ def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
 
 
 def _nobody_takes_over(outcome: Outcome) -> bool:
-    """Return whether a killed worker's file is stuck because idle workers never try to claim it."""
+    """Return whether a worker was killed and no idle worker has tried to take over its file."""
     return (
         any("killed" in text for text in outcome.broken)
         and not outcome.unread

@@ -50,6 +50,6 @@ def miscounted(expected: Mapping[str, Counter[str]], differences: Mapping[str, i
 
 
 def list_files(names: list[str]) -> str:
-    """List the first few file names, followed by how many more there are."""
+    """Format a list of file names, showing the first few and a count of the rest."""
     more = [plural(len(names) - SHOWN, "other file")] if len(names) > SHOWN else []
     return format_list([*names[:SHOWN], *more])

@@ -1,4 +1,4 @@
-"""Recognize submissions whose tokenizer differs from the standard split on spaces.
+"""Recognize submissions that tokenize text in some other way than splitting on spaces.
 
 Each alternative tokenizer is modeled as a transformation of the space-separated words. It can
 therefore be applied to the expected counts, without reading the input again.
@@ -45,7 +45,7 @@ SAMPLE = 500
 
 
 def describe_tokenizer(expected: Mapping[str, int], found: Mapping[str, int]) -> str:
-    """Describe the tokenization that turns ``expected`` into ``found``, or return "" if unknown."""
+    """Describe the tokenizer that explains a submission's counts, or return "" if none fits."""
     sample = dict(islice(((w, n) for w, n in expected.items() if not w.isalnum()), SAMPLE))
     for names in product(*VARIANTS):
         variants = [group[name] for group, name in zip(VARIANTS, names, strict=True)]

@@ -79,8 +79,8 @@ def judge(
 def _keys(history: Sequence[Operation]) -> tuple[Keys, list[str]]:
     """Group a history's operations by key, and return (groups, messages).
 
-    There is one message for each unsupported kind of operation. Keys that such operations touched
-    are left out.
+    The messages report unsupported kinds of operation. Any key with an unsupported operation is
+    left out of the groups.
     """
     keys: Keys = defaultdict(list)
     others: list[Operation] = []
@@ -102,9 +102,9 @@ def _check_keys(
 ) -> tuple[Verdict | None, dict[Key, str]]:
     """Check each key, stopping at the first violation.
 
-    Return the verdict for that violation (or None), and a dict that gives the reason for each
-    inconclusive key. A violation only counts if ``kinds`` covers that type of key (register or
-    set). Otherwise, the key is inconclusive.
+    Return (violation, unknown). ``violation`` is a verdict, or None if no violation was found.
+    ``unknown`` maps each inconclusive key to the reason. If a key's type (register or set) is not
+    covered by ``kinds``, a violation only makes that key inconclusive.
     """
     asked = {kind in SETS for kind in kinds}
     unknown = {}
@@ -133,7 +133,7 @@ def _check_key(
         )
     values = (one.value for one in operations if type(one.value) is not int)
     if address := next(filter(None, map(address_in, values)), ""):
-        reason = f"{name} contains {address}, which cannot be compared (record its data instead)"
+        reason = f"{name} contains {address}, which cannot be compared (record a plain value)"
         return Verdict(UNKNOWN, reason)
     error = check_set(name, operations) if is_set else check_register(name, operations, deadline)
     if error is not None and error.verdict == INVALID and (text := _number_as_text(operations)):
@@ -146,7 +146,7 @@ def _check_key(
 
 
 def _number_as_text(operations: Sequence[Operation]) -> str:
-    """Return a value that was written as a number but read back as a string, or "".
+    """Find a value that was written as a number but read back as a string, or return "".
 
     Systems such as Redis routinely convert numbers to strings, so the mismatch must not be reported
     as a violation.
@@ -183,8 +183,8 @@ def _weak_evidence(
 def _unseen_changes(keys: Keys) -> Iterator[str]:
     """Yield a message for each key whose updates were never seen by a read.
 
-    A key with only a few updates is exempt, provided that reads saw updates to another key of the
-    same type (register or set).
+    Reads can miss a rarely updated key by chance. Such a key is not reported if updates were seen
+    on another key of the same type (register or set).
     """
     unseen = {key: found for key, found in keys.items() if not inconclusive.is_change_seen(found)}
     with_seen = {is_set for is_set, _ in keys.keys() - unseen}

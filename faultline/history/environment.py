@@ -33,10 +33,10 @@ class Environment:
     def of(
         self, operations: Sequence[Operation], epoch: float
     ) -> tuple[list[dict[str, Any]], list[str]]:
-        """Return the faults that were active at or after the start of the first operation.
+        """Return the faults that were active at any time since the first operation started.
 
-        Also return messages that describe any gaps in the recording. The times of both operations
-        and faults are in seconds since ``epoch``.
+        Also return messages that describe any gaps in the recording. All times are in seconds since
+        ``epoch``.
         """
         if not operations:
             return [], []

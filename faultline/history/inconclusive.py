@@ -25,12 +25,12 @@ LATE_SECONDS = 5.0
 
 
 def got_response(operation: Operation) -> bool:
-    """Return True if the system responded. A rejected swap counts as a response."""
+    """Return True if an operation got a response, even if it was a rejected compare-and-swap."""
     return operation.result == OK or (operation.result, operation.kind) == (FAIL, "swap")
 
 
 def first_error(operations: Sequence[Operation]) -> str:
-    """Return the first error as a suffix for a message, or "" if there is none."""
+    """Format the first error for appending to a message, or return "" if there is none."""
     return next((f": {one.error}" for one in operations if one.error), "")
 
 
@@ -39,9 +39,9 @@ def silent_clients(
 ) -> Iterator[str]:
     """Yield a message for each client that never got a response.
 
-    A client that is not listed in ``expected`` may be skipped if it made very few requests, because
-    its whole life may have fallen within one fault. Such short-lived clients are common: some tests
-    start a thread per operation, and Jepsen renames a client after every timeout.
+    A short-lived client may have run entirely during a fault, so clients with very few requests may
+    be ignored unless they are listed in ``expected``. Such clients are common: some tests start a
+    thread per operation, and Jepsen renames a client after every timeout.
     """
     tried: dict[str, list[Operation]] = {
         name: []
@@ -64,7 +64,7 @@ def silent_clients(
 
 
 def is_change_seen(operations: Sequence[Operation]) -> bool:
-    """Return True if a swap succeeded, or if a read returned a value that was written or added."""
+    """Return True if any update was observed, by either a read or a successful compare-and-swap."""
     made: dict[str, float] = {}
     for one in operations:
         if one.kind == "swap" and one.result == OK:
@@ -82,9 +82,9 @@ def is_change_seen(operations: Sequence[Operation]) -> bool:
 def last_outage(operations: Sequence[Operation], unit: str) -> str:
     """Describe the outage at the end of a history, or return "" if there is none.
 
-    A fault may still be active when the clients stop. The final outage is therefore ignored if the
-    system recovered from an earlier outage that lasted at least a third as long. ``unit`` is the
-    noun that the message uses for the operations.
+    The clients may simply have stopped while a fault was active. The outage is therefore ignored if
+    it is at most three times as long as an earlier outage that the system recovered from. ``unit``
+    is the word to use for the operations in the message.
     """
     last = max((one.ended for one in operations if one.result == OK), default=math.inf)
     unanswered = [one for one in operations if one.began > last and not got_response(one)]
@@ -112,11 +112,11 @@ def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, s
     """Check that some operation succeeded after the last fault started.
 
     Return a pair of messages, (reason, note). Both are empty if the check passes. A failed check
-    normally sets the reason, which makes the verdict unknown.
+    normally returns a reason, which makes the verdict unknown.
 
-    If the last fault came too late to be tested, only the note is set, provided that an operation
-    succeeded after an earlier fault. A fault is too late if it started just before the clients
-    stopped. The margin is twice the duration of the slowest earlier operation, up to LATE_SECONDS.
+    However, the last fault may have started too close to the end of the history to be tested. In
+    that case, only a note is returned, as long as an operation succeeded after an earlier fault.
+    "Too close" means within twice the longest latency before the fault, capped at LATE_SECONDS.
     """
     if not evidence.faults:
         return "", ""

@@ -26,9 +26,9 @@ def workers(lab: LabCluster) -> Arms:
     numbers = {plural(number, "worker"): number for number in (1, 2, 4, 8)}
     cores = len(os.sched_getaffinity(0))
     lab.explain(
-        "A core runs only one worker at a time, so on this machine p workers are at most min(p, "
-        f"{cores}) / p times as efficient as a single worker. Starting the workers and merging "
-        "their counts is serial work, which lowers the efficiency further (Amdahl's law).",
+        "A core runs only one worker at a time, so the efficiency of p workers on this machine is "
+        f"at most min(p, {cores}) / p. Starting the workers and merging their counts is serial "
+        "work, which lowers the efficiency further (Amdahl's law).",
         {label: ratio(None, min(p, cores) / p) for label, p in numbers.items() if p > 1},
     )
     return {label: partial(efficiency, lab, text, p) for label, p in numbers.items()}
@@ -39,9 +39,9 @@ def files(lab: LabCluster) -> Arms:
     """Do two workers lose efficiency when the text is spread over more files?"""
     size = lab.pick(30, 100)
     lab.explain(
-        "Unlike a serial program, each worker has to send the counts for every file to its "
-        "parent process. With more files, the same words are sent more often, even though the "
-        "amount of text stays the same.",
+        "Workers have to send each file's counts to the parent process, which a serial program "
+        "does not need to do. With more files, the same words are sent more often, even though "
+        "the amount of text stays the same.",
         {"512 files": LOWER, "4,096 files": LOWER},
     )
     return {

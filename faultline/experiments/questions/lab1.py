@@ -19,7 +19,7 @@ def cluster(lab: LabCluster) -> Arms:
     text = lab.text(lab.pick(50, 300))
     lab.explain(
         "Two processes can at best halve the time, provided that each has its own core. The "
-        "cluster counts in C where possible, but has the overhead of job startup, queues and "
+        "cluster uses fast C code where possible, but has the overhead of job startup, queues and "
         "three replicas, so it could be either faster or slower.",
         {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
     )
@@ -75,9 +75,9 @@ def file_sizes(lab: LabCluster) -> Arms:
         sizes |= {"1 GB": 1000, "100 MB": 100, "1 MB": 1, "10 kB": 0.01}
         sizes = dict(sorted(sizes.items(), key=lambda size: -size[1]))
     lab.explain(
-        "Starting a job, listing a file and opening it all have a fixed cost. With small files, "
-        "that cost is spread over fewer bytes, especially since these jobs are limited to "
-        f"{max_files:,g} files.",
+        "Every job has a fixed startup cost, and every file has to be listed and opened. These "
+        f"jobs have at most {max_files:,g} files, so with small files, both costs are spread over "
+        "fewer bytes.",
         {label: LOWER for label, size in sizes.items() if size <= sizes["1 kB"]},
     )
     return {label: partial(rate, size) for label, size in sizes.items()}
@@ -92,10 +92,10 @@ def skew(lab: LabCluster) -> Arms:
     # Even files of equal size cannot be divided evenly among the workers.
     least = total / WORKERS / ceil(total / WORKERS)
     lab.explain(
-        f"Workers share their queues, so they are idle only at the end, and a job with {WORKERS} "
-        f"workers takes at most (1 + {WORKERS - 1}f) times as long as a perfectly balanced one "
-        f"(Graham's bound). Here f is the largest split's share of the text, which is 1/{cut} if "
-        f"the large file is split and {max(sizes)}/{total} if it is not.",
+        f"With shared queues, a job with {WORKERS} workers takes at most (1 + {WORKERS - 1}f) "
+        "times as long as a perfectly balanced job, where f is the fraction of the text in the "
+        f"largest split (Graham's bound). Here f is 1/{cut} if the large file is divided up, and "
+        f"{max(sizes)}/{total} if it is not.",
         {
             "one ten times larger": ratio(least, 1 + (WORKERS - 1) / cut),
             "the same, no file cut": ratio(least, 1 + (WORKERS - 1) * max(sizes) / total),

@@ -64,10 +64,9 @@ def leases(lab: LabCluster) -> Arms:
         return bounds | dict.fromkeys(list(unharmed)[1:], about(1))
 
     lab.explain(
-        "A dead worker's splits are blocked until its lease expires, while the other workers "
-        "continue with the rest of the job. The lease therefore matters only if a worker dies, "
-        "in which case the job lasts at least as long as the lease, and each extra second of "
-        "lease adds at most a second.",
+        "The lease matters only if a worker dies, because that worker's splits are blocked until "
+        "the lease expires. The other workers carry on in the meantime, so extending the lease by "
+        "one second delays the job by at most one second.",
         expected,
     )
     return [

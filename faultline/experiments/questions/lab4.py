@@ -99,8 +99,8 @@ def checkpoints(lab: LabCluster) -> Arms:
         )
     arms["a log of each write"] = partial(count, durability="aof")
     lab.explain(
-        "Redis writes checkpoints in a forked process, so they cost only the fork and some CPU "
-        "time, or nothing at all if the job finishes first. An append-only file adds a write to "
+        "Redis writes checkpoints in the background, so each one costs only a fork and some CPU "
+        "time, and a short job may finish before any is due. An append-only file adds a write to "
         "each commit, but the commit does not wait for the disk.",
         dict.fromkeys(list(arms)[1:], ratio(1, None)),
     )

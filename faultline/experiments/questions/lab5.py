@@ -88,9 +88,9 @@ def delays(lab: LabCluster) -> Arms:
             return lab.commit_ms(host)
 
     lab.explain(
-        "In crdt mode, a worker writes to all reachable replicas in parallel, so a commit takes "
-        "one round trip (twice the delay). In wait mode, the primary needs one round trip to "
-        "reach a replica, and a worker on another host needs a second one to reach the primary.",
+        'In "crdt" mode, a worker writes to all reachable replicas in parallel, so a commit takes '
+        'one round trip (twice the delay). In "wait" mode, the primary needs one round trip to '
+        "reach a replica, and workers on other hosts need an extra round trip to the primary.",
         # Allow an extra 1 ms for the processes involved to wake up.
         lambda medians: {
             f"{name}, {ms:g} ms": figure(
@@ -111,9 +111,9 @@ def rollback(lab: LabCluster) -> Arms:
     """Is less work repeated after a crash if there are three replicas?"""
     text = lab.long_text()
     lab.explain(
-        "Wiping a single Redis server loses everything that has been counted so far. With three "
-        "replicas, the wiped one recovers its data from the other two, and only splits that had "
-        "not reached either of them are recounted.",
+        "If there is only one Redis server, wiping it loses all the counts so far. With three "
+        "replicas, the wiped server recovers its data from the other two, and a split is "
+        "recounted only if neither of them has it.",
         {"one of three emptied": LOWER},
     )
 

@@ -47,8 +47,8 @@ POWER_CUT = replace(
 class _HostInjection(LastingInjection):
     """Injects one fault into several hosts.
 
-    A new fault normally replaces an earlier one on the same target. To prevent that, each fault
-    uses its own ID as the target name, as partitions do.
+    The fault's unique ID is used as its target name. Otherwise, it would replace any earlier fault
+    that has the same target.
     """
 
     def __init__(self, request: FaultCall, kind: Kind) -> None:
@@ -87,8 +87,7 @@ def power_cut(request: FaultCall) -> Result[PowerCut]:
 class _PowerCut(_HostInjection):
     """Cuts the power to the target hosts.
 
-    All of them are frozen before any is killed, so that no target can react to the failure of
-    another.
+    All the hosts are frozen first, so that none of them can react when another one goes down.
     """
 
     def __init__(self, request: FaultCall) -> None:

@@ -31,7 +31,7 @@ KILL_REDIS = KILL.short("kill-redis", "redis", ends="kill-redis --off", drawn_as
 def lasting_kill() -> Kind:
     """Return the `Kind` for `kill --for`, which keeps a program down for a set time.
 
-    Hosts record this fault as "kill", whichever program it targets.
+    The fault is always recorded as "kill", regardless of the program.
     """
     return replace(KILL, ends="start", lasts=True)
 

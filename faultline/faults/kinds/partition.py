@@ -107,7 +107,7 @@ def _rules(order: StartFault) -> list[str]:
 
 
 def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:
-    """Apply a partition on all affected hosts. If any fails, roll back and return False."""
+    """Apply a partition on all affected hosts. On failure, roll it back and return False."""
     accepted = report.succeeded(hosts.each(lambda host: hosts.call(host, orders[host]), orders))
     if len(accepted) < len(orders):
         report.say("The partition could not be applied on every host, so it is being rolled back.")

@@ -1,6 +1,6 @@
 """`fab slow` and `fab slow-worker`: limit a process to a percentage of one core.
 
-The limit is set on the process's cgroup, so it survives restarts until the fault is healed.
+The limit is set on the process's cgroup, so it still applies if the process restarts.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def _limits(
     if (cpu is None) == (to is None):
         raise UsageError(
             "Specify exactly one of --cpu and --to. For example, --cpu 50 allows 50% of one core,"
-            " and --to 50% halves the CPU time that the process can get now."
+            " and --to 50% halves the CPU time currently available to the process."
         )
     if to is None:
         affected = dict.fromkeys(target.host for target in fault.targets)

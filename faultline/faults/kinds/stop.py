@@ -23,8 +23,9 @@ def stop(request: FaultCall) -> Result[Begun]:
         took = time.monotonic() - began
         if took >= STOP_SECONDS and fault.targets[0].is_own:
             request.listener.warn(
-                f"Stopping took {took:.0f} s. Any process still running {STOP_SECONDS:g} s after"
-                f" SIGTERM gets SIGKILL. Run `fab logs --process {fault.targets[0].name}` to see"
-                " which one it was, or use `fab kill --for` to avoid the wait."
+                f"The program took {took:.0f} s to stop. Processes that are still running"
+                f" {STOP_SECONDS:g} s after SIGTERM are killed. Run"
+                f" `fab logs --process {fault.targets[0].name}` for details, or use"
+                " `fab kill --for` to avoid the wait."
             )
         return fault.finish()

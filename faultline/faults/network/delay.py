@@ -27,10 +27,10 @@ MIN_DELAY_FRACTION = 0.9
 def choose_backend(
     hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
 ) -> PartitionSpec:
-    """Configure the partition to use netem if all senders support it, and NFQUEUE otherwise.
+    """Choose how to delay packets: netem if all sending hosts support it, otherwise NFQUEUE.
 
-    If NFQUEUE is needed, report an error for each receiver that does not support it. Unreachable
-    hosts are reported later, when the partition is applied.
+    If NFQUEUE is needed, report an error for each receiving host that does not support it.
+    Unreachable hosts are reported later, when the partition is applied.
     """
 
     def lacking(trial: str, names: set[str]) -> list[str]:

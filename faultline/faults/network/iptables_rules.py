@@ -168,9 +168,9 @@ def _packets(ports: tuple[int, ...]) -> str:
 
 
 def _matches(ports: tuple[int, ...]) -> list[str]:
-    """Return iptables matches for packets to or from `ports`, which must be sorted.
+    """Return iptables match conditions for traffic to or from a sorted list of ports.
 
-    The matches never overlap, because a packet that matched twice would get two chances to be
+    The conditions never overlap, because a packet that matched twice would be more likely to be
     dropped.
     """
     if not ports:
@@ -182,7 +182,10 @@ def _matches(ports: tuple[int, ...]) -> list[str]:
 
 
 def _lost(percent: float | None) -> str | None:
-    """Return an iptables match for a random percentage of packets, or None without --loss."""
+    """Return an iptables condition that randomly matches the given percentage of packets.
+
+    Return None if --loss was not given.
+    """
     if percent is None:
         return None
     return f"-m statistic --mode random --probability {percent / 100:.6f}" if percent < 100 else ""

@@ -1,7 +1,7 @@
 """Measure which hosts can reach each other by connecting to Redis as the worker user.
 
-A connection needs packets to flow in both directions. On a host or port where no Redis is expected,
-a refused connection counts as reachable, because the host did respond.
+A connection succeeds only if packets flow in both directions. If a host refuses a connection on a
+port where Redis is not expected to be listening, the host still counts as reachable.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Row = dict[str, str]
 
 
 def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int] = ()) -> Probe:
-    """Build a request that probes every host on `ports`, which defaults to the Redis port."""
+    """Build a request to probe the given ports (by default, the Redis port) on every host."""
     numbers = tuple(ports) or (inventory.redis.port,)
     return Probe(
         targets=[f"{peer.address}:{port}" for peer in inventory.hosts for port in numbers],
@@ -73,8 +73,8 @@ def await_connectivity(
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure reachability until all hosts are connected or PROOF_SECONDS have passed.
 
-    Retrying gives Redis time to start. `stopped` lists the hosts where a fault is keeping Redis
-    down, so there is no need to wait for those servers.
+    Retrying gives Redis time to start. We do not wait for the hosts in `stopped`, because their
+    Redis servers are down on purpose.
     """
     end = time.monotonic() + PROOF_SECONDS
     while True:
@@ -110,7 +110,8 @@ def matrix_lines(rows: dict[str, Row]) -> list[str]:
 def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
     """Format a table with one row per source host and one column per destination.
 
-    A host that did not respond gets a row of question marks. If none responded, return no lines.
+    A host that did not respond gets a row of question marks. The table is empty if no host
+    responded.
     """
     if not rows:
         return []

@@ -18,10 +18,10 @@ NOTE = "These hosts have no firewall, so only faultline's own Redis clients are 
 
 
 def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: bool = False) -> str:
-    """Return an error message if the partition requires a firewall that is unavailable.
+    """Return an error message if the partition needs a firewall and the hosts have none.
 
-    Otherwise, return "". Set `packet_options` if the command uses --loss, --rate, --delay or
-    --port. Set `only_links` if it uses --links.
+    Set `packet_options` if the command uses --loss, --rate, --delay or --port. Set `only_links` if
+    it uses --links.
     """
     if capabilities(inventory).has_firewall:
         return ""
@@ -38,7 +38,7 @@ def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: b
 
 
 def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultPlan:
-    """Return the plan for one host's side of the partition called `name`."""
+    """Return the plan for simulating a partition on one host."""
     folder, files = cuts_folder(inventory.folder(host)), []
     peers: dict[str, list[str]] = {}
     for peer in inventory.hosts:

@@ -46,8 +46,8 @@ def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
 def ring(hosts: Sequence[str]) -> Cuts:
     """Build Jepsen's "majorities ring", in which every host sees a different majority.
 
-    Each host stays connected to its nearest neighbors in the ring. If that leaves it one short of a
-    majority, it also stays connected to the opposite host (a Harary graph). All links are
+    Each host stays connected to its nearest neighbors in the ring. If it needs one more peer for a
+    majority, it also stays connected to the opposite host, forming a Harary graph. All links are
     bidirectional, as TCP requires.
 
     At least three hosts are needed. With exactly three, the second host is a bridge between the
@@ -84,7 +84,7 @@ def classes(possible: Sequence[Cut], hosts: Sequence[str]) -> list[Cuts]:
 
 
 def representative(cuts: Cuts, hosts: Sequence[str]) -> Cuts:
-    """Return a canonical form of `cuts`, shared by all sets that differ only in host names."""
+    """Return the canonical form of a partition, which stays the same if hosts are swapped."""
     renamings = (dict(zip(hosts, names, strict=True)) for names in permutations(hosts))
     renamed = (sorted((name[a], name[b]) for a, b in cuts) for name in renamings)
     return frozenset(min(renamed))

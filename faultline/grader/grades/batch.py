@@ -88,8 +88,8 @@ def _result(
 ) -> GradedRun:
     """Return a run's result, with the verdict "unknown" if the grader itself failed.
 
-    A CommandError from the very first run is re-raised, because it means that this machine cannot
-    run any submissions.
+    If the very first run raises CommandError, the error is propagated, because it suggests that
+    this machine cannot run submissions at all.
     """
     try:
         run = future.result()

@@ -53,7 +53,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         yield "\n" + _wrap(
             "Your counts differ from the serial count even without faults. The fault tests "
             "therefore use your own fault-free result as the baseline, provided that it covers "
-            "every file."
+            "every input file."
         )
     if record.settings.versions:
         yield f"\nYour code ran with {record.settings.versions}."
@@ -75,7 +75,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
 
 
 def _runs(record: GradeRecord, fault: str) -> str:
-    """Summarize the runs for one fault, such as "**correct** in 3 runs"."""
+    """Summarize the runs of one fault test in a phrase such as "**correct** in 3 runs"."""
     runs, result = record.under(fault), record.result(fault)
     failed = [str(run.number) for run in runs if not run.verdict.correct]
     if not failed:
@@ -110,7 +110,7 @@ def _explain(settings: Settings, run: GradedRun) -> Iterator[str]:
     command += " --keep-client" if settings.keep_client else ""
     for name in ("data", "python", "requirements"):
         command += f" --{name} {shlex.quote(value)}" if (value := getattr(settings, name)) else ""
-    yield "\nTo reproduce this result, run this command in the directory that contains worker.py:"
+    yield "\nTo reproduce this result, run the following in the directory that contains worker.py:"
     yield f"\n    {with_program_name(command)}"
 
 

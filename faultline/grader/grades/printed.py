@@ -67,7 +67,10 @@ class Progress:
                         self.add(run, record)
 
     def add(self, run: GradedRun, record: GradeRecord) -> None:
-        """Report a finished run. In text mode, print one summary after each fault's last run."""
+        """Report a finished run.
+
+        In text mode, a summary is printed once all runs of the same test have finished.
+        """
         if not self._has_warned and (common := common_failure(self._records)):
             self._has_warned = True
             self.listener.warn(common)

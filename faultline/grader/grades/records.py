@@ -41,7 +41,7 @@ class GradeRecord:
         return [run for run in self.runs if run.fault == fault]
 
     def missing(self, fault: str) -> Sequence[int]:
-        """Return the run numbers that still have to be graded for a fault.
+        """Return the run numbers that are still outstanding for a fault test.
 
         Once a run has failed, the remaining runs are skipped unless --all-runs is set.
         """
@@ -69,9 +69,9 @@ class GradeRecord:
 
     @property
     def unexplained_words(self) -> RunVerdict | None:
-        """The verdict for the "words" test, if it failed for a reason not already reported.
+        """The verdict for a failed "words" test, if it needs to be reported separately.
 
-        This is None if the test passed, or if one of the runs failed for the same reason.
+        This is None if the test passed, or if a failed run already reports the same cause.
         """
         causes = ["", *(run.verdict.cause for run in self.runs)]
         return self.words if self.words and self.words.cause not in causes else None
@@ -157,8 +157,8 @@ class Store:
         """Return a submission's stored record.
 
         A new record is started if the submission's files or environment have changed. Inconclusive
-        runs are dropped so that they will be repeated. If the timeout has changed, any runs that it
-        could affect are dropped too.
+        runs are dropped so that they will be repeated. Changing the timeout also drops any runs
+        whose results might depend on it.
         """
         history = self._histories.get(submission.name)
         same = (submission.digest, submission.reason, self._settings)

@@ -35,7 +35,7 @@ class Settings:
 
     @property
     def key(self) -> str:
-        """A hash of all settings except the timeout, which does not affect most runs."""
+        """A hash of the settings. The timeout is excluded because it rarely affects the result."""
         text = repr(replace(self, seconds=0))
         if not self.versions:  # match the keys from older versions, which had no --python
             text = text.rpartition(", python=")[0] + ")"

@@ -45,7 +45,7 @@ def unpack(archive: Path, folder: Path, limit: int) -> int:
         for name, length, opened in _members(archive):
             size += max(length, BLOCK)
             if size > limit:
-                raise CannotUnpack(f"The archive contains more than {format_size(limit)}.")
+                raise CannotUnpack(f"The archive unpacks to more than {format_size(limit)}.")
             parts = PurePosixPath(name.replace("\\", "/")).parts
             target = folder.joinpath(*(part for part in parts if part not in ("/", "..")))
             target.parent.mkdir(parents=True, exist_ok=True)

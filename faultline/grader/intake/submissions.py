@@ -81,7 +81,7 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
 
 
 def _student(path: Path) -> str:
-    """Derive a student's name from a path. Both `ada.zip` and `ada` belong to "ada"."""
+    """Derive a student's name from a path. For example, `ada.zip` and `ada/` both give "ada"."""
     if path.is_dir():
         return path.name
     suffix = next((end for end in ARCHIVES if path.name.lower().endswith(end)), path.suffix)

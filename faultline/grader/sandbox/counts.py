@@ -19,10 +19,10 @@ def read_counts(redis: Any, name: str, most: int) -> tuple[dict[str, int], str]:
     """Read a submission's word counts from Redis, and return (counts, error message).
 
     The counts come from the sorted set ``name``. If it does not exist and Redis has exactly one
-    sorted set, that set is used instead. If neither is found, the counts are {}.
+    sorted set, that set is used instead. If neither is found, the counts are empty.
 
-    The message reports a count that is not an integer, and is otherwise empty. Raises RedisError,
-    or TooLarge if the set uses more than ``most`` bytes.
+    The error message is empty if all counts are integers. Raises TooLarge if the set uses more than
+    ``most`` bytes, and RedisError if it cannot be read.
     """
     key = name.encode(errors="surrogateescape")
     if redis.type(key) != b"zset":

@@ -50,8 +50,8 @@ class Limits:
     def refused(self, *, could_not_fork: bool) -> list[str]:
         """List the actions that the sandbox blocked.
 
-        Set ``could_not_fork`` if the submission failed to start a process or thread. Polling alone
-        can miss a brief spike in the number of processes.
+        Set ``could_not_fork`` if the submission failed to start a process or thread. This flag is
+        needed because polling can miss a brief spike in the number of processes.
         """
         refused = self._reached | _escape_attempts()
         if could_not_fork:
@@ -69,7 +69,7 @@ def _threads(user: int) -> int:
 
 
 def _escape_attempts() -> set[str]:
-    """Report attempts to reach other hosts, which the kernel counts as OutNoRoutes."""
+    """Detect attempts to reach other hosts, using the kernel's OutNoRoutes counter."""
     names, values = (
         line.split()[1:]
         for line in Path("/proc/net/snmp").read_text().splitlines()

@@ -1,10 +1,10 @@
-"""Inject faults into a running submission, in addition to those that its workers simulate.
+"""Inject real faults into a running submission, on top of the faults it simulates itself.
 
 Faults are triggered by the submission's progress rather than by the clock, so they hit fast and
 slow submissions alike.
 
-Some tests require more than correct counts. Another worker must take over a straggler's file, and
-the submission must save its own Redis checkpoints.
+Some tests have extra requirements besides correct counts: a straggler's file must be taken over by
+another worker, or the submission must save its own Redis checkpoints.
 """
 
 from __future__ import annotations
@@ -93,9 +93,10 @@ class Nemesis:
             self._parts.pop(0)
 
     def _is_due(self, unread: float) -> bool:
-        """Return whether the next fault is due, because at most ``unread`` files remain unread.
+        """Return whether it is time to inject the next fault.
 
-        If the job has nearly reached that point, wait briefly for it to get there.
+        The fault is due once the number of unread files drops to ``unread``. If the job is close to
+        that point, this waits briefly for it to get there.
         """
         until = time.monotonic() + HOLD_SECONDS
         while time.monotonic() < until:
@@ -141,7 +142,7 @@ class Nemesis:
                     found.worker.resume()
                 note = "Redis killed"
                 if self._has_saved:
-                    note += f" and rolled back to the moment after a worker sent {found.command}"
+                    note += f" and rolled back to just after a worker sent {found.command}"
                 self._note(note)
         return bool(found)
 
@@ -163,9 +164,9 @@ class Nemesis:
     def _lose_work(self, stopped: Stopped) -> None:
         """Make sure that some work will be lost when Redis is killed.
 
-        This saves a checkpoint, then waits briefly for another file to be counted. It also lets the
-        paused worker send its next write, so that the write is lost too. If that write arrived
-        after the restart, it would complete the interrupted commit.
+        This saves a checkpoint, then waits briefly for another file to be counted. The paused
+        worker is also allowed to send its next write now. Otherwise, that write would arrive after
+        Redis restarts and complete the commit that we want to interrupt.
         """
         saved, left = -1.0, 0
         until = time.monotonic() + 2 * HOLD_SECONDS
@@ -180,7 +181,7 @@ class Nemesis:
             time.sleep(POLL_SECONDS)
 
     def _stop(self, client: int) -> bool:
-        """Create a straggler by pausing a worker just as it receives an entry."""
+        """Create a straggler by pausing a worker just as it receives a file to count."""
         workers = by_port(client)
         until = time.monotonic() + 2 * HOLD_SECONDS
         while time.monotonic() < until:  # each iteration lets the workers reach their next write

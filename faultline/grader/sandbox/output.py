@@ -1,4 +1,4 @@
-"""Capture the start, the end and the first traceback of a submission's output."""
+"""Capture a submission's output, keeping only the start, the end and the first traceback."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def explain_missing(traceback: str) -> str:
 def read_as(user: int, path: str, seconds: float) -> Output:
     """Read an untrusted file with the permissions of ``user``, giving up after ``seconds``.
 
-    Both precautions are needed because the file could be a symlink to anything.
+    The file could be a symlink to a private file, or to a pipe that blocks forever.
     """
     with subprocess.Popen(
         ["timeout", str(seconds), "cat", path],

@@ -60,10 +60,11 @@ class Entries:
 
 
 class RedisService:
-    """Runs the Redis executable ``server`` as ``user``. Redis saves its data on SIGTERM.
+    """Runs a Redis server as the given user.
 
-    ``errors`` counts the failed calls to each command listed in `NEEDED`. Redis resets its counters
-    when it restarts, so we keep the highest value seen.
+    The server saves its data when it receives SIGTERM. ``errors`` counts the failed calls to each
+    command listed in `NEEDED`. Redis resets its counters when it restarts, so we keep the highest
+    value seen.
     """
 
     def __init__(self, server: str, user: int) -> None:

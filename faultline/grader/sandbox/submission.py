@@ -32,7 +32,7 @@ class CannotInstall(Exception):
 
 
 def settings(task: Task) -> dict[str, Any]:
-    """Return a run's settings, under the names used by both versions of the course."""
+    """Return the settings for a run, with keys for both the current and the older course layout."""
     normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
     data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
     return {
@@ -67,10 +67,10 @@ def _files(task: Task) -> list[Path]:
 
 
 def _link(files: list[Path], folder: Path) -> None:
-    """Fill ``folder`` with symlinks to the files, each named after a different file.
+    """Create symlinks to the input files in ``folder``, with the file names rotated.
 
-    Each link takes the name of the previous file with the same extension, wrapping around at the
-    start.
+    Names are only exchanged between files with the same extension. This exposes submissions that
+    skip files by name or position.
     """
     for suffix in {path.suffix for path in files}:
         same = [path for path in files if path.suffix == suffix]

@@ -1,7 +1,7 @@
 """Pause writes in Redis to catch a worker in the middle of a commit.
 
-Redis blocks all writes until a worker tries to commit. We then suspend that worker and let Redis
-run the blocked command. A commit that needs more than one command is left half done.
+We pause all writes and wait for a worker to start a commit. We then suspend that worker and let
+Redis run the blocked command. If the commit needs more than one command, it is left half done.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Stopped:
 
 
 class Writes:
-    """Lets workers send their Redis writes one at a time.
+    """Controls when the workers' Redis writes run, so that a commit can be interrupted.
 
     See `Outcome` for the meaning of ``single_write``.
     """
@@ -114,7 +114,7 @@ class Writes:
         return Stopped(worker, port, held.get(port, stopped.command).upper())
 
     def _record_command(self, port: str) -> None:
-        """Record a connection's command if it changes counts outside a transaction."""
+        """Record a client's last command if it changed the counts outside a transaction."""
         for row in self._redis.client.client_list():
             if _port(row) == port and row["cmd"] in ("zincrby", "zadd") and "x" not in row["flags"]:
                 self.single_write = row["cmd"].upper()

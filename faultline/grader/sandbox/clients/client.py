@@ -1,10 +1,10 @@
-"""The grader's client, which calls a submission the same way as the course's own clients.
+"""The grader's client, which calls a submission the same way the course's own clients do.
 
     python client.py SETTINGS
 
-It supports both the current and the older layout. SETTINGS is a JSON object built by
-sandbox/submission.py. If a call into the submission fails, the error is written to the file
-SETTINGS["REPORT"].
+It supports submissions for both the current and the older version of the course. SETTINGS is a JSON
+object built by sandbox/submission.py. If a call into the submission fails, the error is written to
+the file named in SETTINGS["REPORT"].
 """
 
 import glob
@@ -34,7 +34,7 @@ TIMEOUT_SECONDS = 20
 
 @contextmanager
 def step(failure):
-    """If the block raises, report ``failure`` and exit without waiting for the workers."""
+    """Catch any exception in a `with` block, report it and exit without waiting for the workers."""
     try:
         yield
     except BaseException as error:

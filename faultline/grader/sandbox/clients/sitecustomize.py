@@ -41,7 +41,7 @@ _send, _init = redis.Connection.send_command, redis.Redis.__init__
 
 
 def send_command(self, *words, **options):
-    """Add the default user to `AUTH password`, so that a passwordless Redis accepts it."""
+    """Add the default username to AUTH commands, so that a passwordless Redis accepts them."""
     if len(words) == 2 and words[0] == "AUTH":
         words = ("AUTH", "default", words[1])
     return _send(self, *words, **options)
