@@ -39,7 +39,7 @@ exec sleep infinity
 
 
 class ProvisionError(CommandError):
-    """An error that aborts the whole run, rather than failing a single host."""
+    """An error that aborts provisioning on all hosts, not just one."""
 
     kind = "provision"
 
@@ -97,11 +97,11 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
 
 @contextmanager
 def cluster_lock(cluster: str) -> Iterator[None]:
-    """Hold this machine's lock for a cluster. Raises ProvisionError if it is taken.
+    """Lock a cluster on this machine. Raises ProvisionError if it is already locked.
 
     The lock is an abstract socket, so it is released when the process exits and leaves no file
-    behind. If an earlier run was killed just after forking, its child keeps the socket open until
-    it calls exec. We therefore retry for ENDING_SECONDS before giving up.
+    behind. A child of a killed run may briefly keep the socket open, so we retry for ENDING_SECONDS
+    before giving up.
     """
     if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield

@@ -21,8 +21,8 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     To find the default, check FAULTLINE_INVENTORY, then ./inventory.toml, then the fabfile's
     directory.
 
-    Set `reaches_hosts` if the command will connect to the hosts. A non-root process then enters the
-    user's namespaces if necessary. Raises UsageError or NoNamespaces.
+    Set `reaches_hosts` if the command will connect to the hosts. In rootless mode, this process
+    then joins the namespaces that contain them. Raises UsageError or NoNamespaces.
     """
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"

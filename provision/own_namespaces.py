@@ -83,7 +83,7 @@ def is_only_user() -> bool:
 
 
 def hides(name: str) -> bool:
-    """Return True if `name` exists in the real /var/lib, hidden behind our private mount."""
+    """Return True if `name` exists in the machine's /var/lib but is hidden by rootless mode."""
     return is_only_user() and Path("/var/lib", MACHINE, name).exists()
 
 
@@ -97,7 +97,7 @@ def folder() -> Path:
 
 
 def owner() -> str:
-    """Return the user's real UID followed by a slash, or "" for the real root user."""
+    """Return a prefix that identifies the real user, such as "1000/", or "" for root."""
     if os.geteuid() != 0:
         return f"{os.geteuid()}/"
     return f"{Path('/proc/self/uid_map').read_text().split()[1]}/" if is_only_user() else ""
@@ -109,14 +109,14 @@ def enter_unless_root() -> None:
 
 
 def require() -> None:
-    """Create the user's namespaces, unless running as root. Raises NoNamespaces."""
+    """Create the namespaces for rootless mode, unless running as root. Raises NoNamespaces."""
     if os.geteuid() != 0:
         with _in_use(folder()):
             _holder(folder())
 
 
 def enter() -> None:
-    """Continue running as root inside the user's namespaces. Raises NoNamespaces.
+    """Enter the namespaces for rootless mode and become root inside them. Raises NoNamespaces.
 
     This forks and returns only in the child. The parent forwards signals, waits for the child and
     exits with the same code.
@@ -164,7 +164,7 @@ def _in_use(own: Path) -> Iterator[int]:
 
 
 def _holder(own: Path) -> int:
-    """Return the PID of the process that holds the namespaces, starting it if necessary."""
+    """Return the PID of the process that keeps the namespaces alive, starting it if necessary."""
     deadline = time.monotonic() + HOLDER_SECONDS
     process: subprocess.Popen[str] | None = None
     with (own / "holder").open("a+") as file:  # locked for as long as the holder is alive
@@ -193,7 +193,7 @@ def _holder(own: Path) -> int:
 
 def _creation_error(reason: str) -> NoNamespaces:
     return NoNamespaces(
-        "Cannot create the user namespace that hosts need to run without root."
+        "Cannot create the user namespace that is required to run without root."
         f' {sentence(reason)} {remedy()} Alternatively, set connection = "auto", use SSH hosts,'
         f" or run:\n{sudo_command()}"
     )

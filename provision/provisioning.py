@@ -39,10 +39,10 @@ T = TypeVar("T")
 def provision(
     inventory: Inventory, hosts: list[Host], options: Options, reporter: Reporter
 ) -> dict[str, StepCounts]:
-    """Bring `hosts` to the desired state and return the step counts for each.
+    """Provision `hosts` and return a StepCounts object for each host.
 
-    A failure on one host is recorded in its counts and does not stop the others. Raises
-    ProvisionError, ConnectionFailed or InventoryError if the whole run cannot proceed.
+    If a host fails, the error is recorded in its StepCounts and the other hosts continue. Raises
+    ProvisionError, ConnectionFailed or InventoryError if provisioning cannot proceed at all.
     """
     if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
         raise InventoryError(problems)
@@ -98,7 +98,8 @@ class _Provisioning:
     def prepare_machine(self, host: Host, tally: StepCounts) -> None:
         """Install missing programs, such as `ip`, on this machine before creating local hosts.
 
-        The changes are attributed to `host`. Raises ProvisionError or ConnectorError.
+        The progress report lists these changes under `host`. Raises ProvisionError or
+        ConnectorError.
         """
         connector = self.cluster.connector(host)
         makes_namespaces = connector.has_namespace and not self.options.check
@@ -155,8 +156,8 @@ class _Provisioning:
         """Raise ProvisionError unless all hosts run the same Redis release.
 
         The releases must match because a replica cannot load a snapshot from a newer primary, and
-        would retry forever. Before comparing them, this installs Redis wherever it is missing and
-        updates `facts` in place.
+        would retry forever. If a host does not have Redis yet, it is installed first and `facts` is
+        updated in place.
         """
 
         def install(host: Host) -> Facts:

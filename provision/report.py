@@ -100,7 +100,7 @@ class Reporter:
             self.console.print(line)
 
     def step(self, host: str, name: str) -> None:
-        """Move a host on to the named step. Pass "" to just finish the current step."""
+        """Record that a host has started the step `name`. Pass "" if no step is in progress."""
         self._current[host] = name
         if self._by_step and name:
             self._steps.setdefault(name, {}).setdefault(host, Counter())

@@ -1,4 +1,4 @@
-"""`fab restart` and `fab wait-ready`: restart the user's programs, and wait for them."""
+"""`fab restart` and `fab wait-ready`: restart user programs and wait until they are ready."""
 
 from collections.abc import Sequence
 from typing import TypedDict

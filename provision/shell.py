@@ -42,7 +42,7 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
-    """Return the prefix that runs a command with a host's network and hostname."""
+    """Return the prefix that runs a command in a host's network, using that host's hostname."""
     if not capabilities(inventory).is_local:
         raise UsageError("This command only works with local hosts. Use `ssh` for remote hosts.")
     if reason := remapped_address_error(inventory, command_line):

@@ -160,7 +160,7 @@ def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
 def namespace_error(may_install: bool) -> str:
     """Test whether this user can create network namespaces. Return the error, or "" on success.
 
-    Missing tools count as an error unless they can be installed (`may_install`).
+    If `may_install` is true, missing tools are not an error, because they can be installed later.
     """
     done = _run(TRIAL, "sh", AS_USER if os.geteuid() else "")
     if done.returncode != 0:
@@ -192,7 +192,10 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
 
 
 def packages(manager: str, names: "Collection[str]", python: str = "python3") -> "list[str]":
-    """Return the packages that provide the programs. `python` is the system Python's name."""
+    """Return the packages that provide the given programs.
+
+    `python` is the name of the system's Python interpreter.
+    """
     column = list(INSTALL).index(manager)
     if "python3.11" in names:  # related packages must match the new Python
         python = HOST["python3.11"][column]
@@ -203,7 +206,7 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
 def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> str:
     """Return a sentence that tells the user how to install the programs."""
     if manager not in INSTALL:
-        return "Use your system's package manager to install what is missing."
+        return "Use your system's package manager to install the missing programs."
     return f"Run `{INSTALL[manager]} {' '.join(packages(manager, names, python))}` as root."
 
 
@@ -237,10 +240,10 @@ def _output(script: str) -> str:
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        description="Check that the programs that hosts need are installed. If any are missing,"
+        description="Check that the required system programs are installed. If any are missing,"
         " list them and show how to install them.",
-        epilog="Exits with 0 if a cluster can run, 1 if it cannot (or if --packages lists"
-        " anything), and 2 on a usage error.",
+        epilog="The exit code is 0 if this machine can run a cluster, 1 if it cannot, and 2 on a"
+        " usage error. With --packages, it is also 1 if any packages need to be installed.",
     )
     parser.add_argument(
         "program",
@@ -257,7 +260,7 @@ def main() -> int:
     parser.add_argument(
         "--python",
         action="store_true",
-        help="Print the path of Python 3.11 or later and exit.",
+        help="Print the path of a suitable Python interpreter (3.11 or later) and exit.",
     )
     options = parser.parse_args()
     if not is_linux():

@@ -109,7 +109,10 @@ def ignore_unprovisioned() -> Iterator[None]:
 
 
 def shell_command(folder: str, request: Request[Any]) -> str:
-    """Build a shell command that sends a request to the installed agent and fails on error."""
+    """Build a shell command that sends a request to the agent installed on a host.
+
+    The command exits with a nonzero code if the request fails.
+    """
     return f"printf %s {shlex.quote(_json(request))} | {_agent(folder)}"
 
 

@@ -119,7 +119,10 @@ class Connector(ABC):
 
     @property
     def lacks_network(self) -> bool:
-        """Whether the host's namespace is missing, in which case commands need `outside=True`."""
+        """Whether the host's network namespace is missing.
+
+        If it is missing, commands must be run with `outside=True`.
+        """
         return self.network is not None and not self.network.exists()
 
     def enter(self) -> list[str]:
@@ -199,11 +202,13 @@ class Connector(ABC):
         mode: int = 0o644,
         timeout: float | None = 120,
     ) -> None:
-        """Replace a file atomically, keeping the new content private until `mode` is applied.
+        """Atomically write a file on the host.
+
+        Other users cannot read the file until its permissions have been set to `mode`. If the
+        upload is incomplete, the old file is kept and CommandFailed is raised.
 
         If a non-root user can write to the directory, pass that user as `user`. The file is then
-        written and owned by that user, so root cannot be tricked into following a symlink. If the
-        upload is incomplete, the old file is kept and CommandFailed is raised.
+        written and owned by that user, so root cannot be tricked into following a symlink.
         """
         target = shlex.quote(path)
         temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")

@@ -34,7 +34,7 @@ def connect(inventory: Inventory, host: Host) -> Connector:
 
 
 def connect_from_outside(inventory: Inventory, host: Host) -> Connector:
-    """Return a connector that works without moving this process into the user namespace."""
+    """Return a connector that can be used from outside the cluster's user namespace."""
     if capabilities(inventory).has_namespace and os.geteuid() != 0:
         return JoiningConnector(host, inventory.namespace(host))
     return connect(inventory, host)

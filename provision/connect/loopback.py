@@ -77,7 +77,10 @@ class LoopbackConnector(Connector):
 
     @contextlib.contextmanager
     def connected(self, server: socket.socket) -> Iterator[None]:
-        """Track a socket during the block, so that ``close`` shuts it down too."""
+        """Register a socket so that closing the connector also shuts the socket down.
+
+        The socket is closed when the block exits.
+        """
         self._sockets.add(server)
         try:
             self._require_not_ended()  # another thread may have called `end`

@@ -52,7 +52,10 @@ class NetnsConnector(LoopbackConnector):
     def enter(self) -> list[str]:
         if self.lacks_network:
             cluster = self.network.name.removeprefix("fl-").rpartition("-")[0]
-            hint = " To use root's cluster of the same name, run `sudo .venv/bin/fab` instead."
+            hint = (
+                " The root user has a cluster with this name. To use it, run"
+                " `sudo .venv/bin/fab` instead."
+            )
             raise ConnectionFailed(
                 f"{self.host.name}: The namespace {self.network.name} does not exist. Run `fab"
                 f" provision`.{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"

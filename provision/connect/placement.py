@@ -76,14 +76,17 @@ def namespace_problem() -> str:
 
 
 def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
-    """Return the required capabilities that are missing. In a container, root may lack some."""
+    """Return the Linux capabilities in `needed` that this process does not have.
+
+    In a container, even root may be missing some capabilities.
+    """
     status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
     effective = int(status["CapEff"], 16)
     return [name for bit, name in needed.items() if not effective >> bit & 1]
 
 
 def note(inventory: Inventory) -> str:
-    """Return a note explaining that hosts run as plain processes, or "" if they do not."""
+    """Return a notice for the user if the hosts run as plain processes, or "" otherwise."""
     if capabilities(inventory).has_firewall:
         return ""
     text = f"Hosts are plain processes on {inventory.cluster.subnet}"
@@ -93,10 +96,11 @@ def note(inventory: Inventory) -> str:
 
 
 def remapped_address_error(inventory: Inventory, text: str) -> str:
-    """Return an error message if `text` contains a replaced host address, or "" if not.
+    """Check `text` for host addresses that have been remapped to loopback addresses.
 
-    Hosts that run as plain processes use loopback addresses in place of the addresses in the
-    inventory. Traffic sent to the original addresses would leave this machine.
+    Hosts that run as plain processes do not use the addresses in the inventory, so traffic sent to
+    those addresses would leave this machine. Return an error message if `text` contains such an
+    address, or "" otherwise.
     """
     named = re.findall(r"\d+(?:\.\d+){3}", text)
     for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
@@ -131,7 +135,10 @@ def _existing(name: str) -> tuple[str, str]:
 
 
 def _new_folder(inventory: Inventory) -> str:
-    """Choose a writable data directory whose path is safe for sockets and config files."""
+    """Choose a writable data directory.
+
+    Its path must be short enough for Unix sockets and safe to embed in config files.
+    """
     longest = max(len(host.name) for host in inventory.hosts)
     for data in _folders():
         socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"

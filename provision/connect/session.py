@@ -55,7 +55,10 @@ class Session:
             self._stdin.write(b"".join(b"\\x%02x" % byte for byte in data) + b"\n")
 
     def kill(self) -> None:
-        """Kill the script and its children. If it has already exited, its children survive."""
+        """Kill the script and its child processes.
+
+        If the script has already exited, any remaining child processes are left running.
+        """
         if self._process.poll() is None:
             with suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)

@@ -123,7 +123,7 @@ class SshConnector(Connector):
                     self.close()
                     raise ConnectionFailed(
                         f"{self._where()}: {connection.unfit_system} is missing bash or glibc."
-                        " Install bash, or if the system uses musl (like Alpine), switch to a"
+                        " Install bash. If the system uses musl, as Alpine does, switch to a"
                         " distribution such as Debian."
                     )
         self._require_not_ended()
@@ -222,8 +222,8 @@ class SshConnector(Connector):
         stderr, separator, code = errors.rpartition(f"{mark} ".encode())
         if not separator:
             raise ConnectionFailed(
-                f"{self._where()}: The connection was lost while a command was running, so it may"
-                " or may not have taken effect. Try again."
+                f"{self._where()}: The connection was lost while a command was running. The command"
+                " may or may not have taken effect. Try again."
             )
         return stderr, int(code.split(maxsplit=1)[0])
 
@@ -232,7 +232,7 @@ class SshConnector(Connector):
         self._require_not_ended()
         text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
         where, user = self._where(), self._target().user
-        advice = f"Check that {user}'s login shell can run commands with `ssh {user}@HOST true`."
+        advice = f"Run `ssh {user}@HOST true` to check that {user}'s login shell can run commands."
         if user != "root":
             advice = (
                 f"Allow {user} to use sudo without a password (NOPASSWD: ALL), or set"
@@ -252,8 +252,8 @@ class SshConnector(Connector):
 class _Connection:
     """A background SSH master connection, shared by all commands on one host.
 
-    The connection runs the `FIRST` script on the host. That script ends when this process exits or
-    crashes. Ctrl-C does not interrupt the connection.
+    The connection stays open until it is closed or this process exits or crashes. Ctrl-C does not
+    interrupt it.
     """
 
     def __init__(self, host: Host, known_hosts: Path) -> None:

@@ -1,9 +1,9 @@
 """`fab destroy`: remove what provisioning created, and nothing else.
 
-It is idempotent and also works on partially provisioned hosts. On each host, it stops the processes
-and then removes the systemd unit, disk and data directory. When a cluster's last host on a machine
-is removed, so are the cluster's Python environments and system users. System packages stay
-installed.
+The command is idempotent and also works on partially provisioned hosts. On each host, it stops the
+processes and then removes the systemd unit, disk and data directory. Once a machine has no more
+hosts in the cluster, the cluster's Python environments and system users are removed from it too.
+System packages stay installed.
 """
 
 from __future__ import annotations

@@ -158,7 +158,10 @@ def _try(
 
 
 def _space(folder: str) -> str:
-    """Return a shell command that prints the bytes available at a path, which need not exist."""
+    """Return a shell command that prints the free disk space at `folder`, in bytes.
+
+    The directory does not have to exist yet.
+    """
     return (
         f"p={folder}; until [ -e $p ]; do p=$(dirname $p); done;"
         " df --output=avail -B1 $p | tail -n 1"
@@ -189,12 +192,15 @@ def _plain_processes(inventory: Inventory) -> Iterator[Finding]:
     reason = inventory.cluster.fallback or placement.namespace_problem()
     text = f"plain processes on {inventory.cluster.subnet}"
     problem = f"{text}, because namespaces are unavailable. {reason}"
-    fix = f"Without a firewall, only the word count can be partitioned. {placement.REMEDY}"
+    fix = (
+        "These hosts have no firewall, so partitions affect only the built-in word count."
+        f" {placement.REMEDY}"
+    )
     yield _finding(not reason, "hosts", text, problem, fix, WARNING)
 
 
 def _programs(inventory: Inventory, run: Callable[[str], tuple[int, str]]) -> Iterator[Finding]:
-    """Check that the required programs are installed. Python is reported only if missing."""
+    """Check that the required system programs are installed."""
     gathered = {fact.name: fact.parse(run(fact.command)[1]) for fact in machine_facts(inventory)}
     facts = Facts(**gathered)
     if inventory.cluster.counting or facts.server_problems:
@@ -230,7 +236,7 @@ def _compiled_kernel() -> Iterator[Finding]:
         extension.build()
         yield Finding(OK, "counting", "C extension built for this platform")
     except (extension.CannotBuild, OSError) as error:
-        text = f"Hosts will count in pure Python, which is slower. {error}"
+        text = f"Hosts will count words in pure Python, which is slower. {error}"
         yield Finding(WARNING, "counting", text, extension.fix())
 
 

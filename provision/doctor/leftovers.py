@@ -32,7 +32,10 @@ class Leftover:
 
 @dataclass(frozen=True)
 class _Item:
-    """A namespace, directory or user, with its processes and the command that removes it."""
+    """A leftover namespace, directory or system user.
+
+    It records the processes that are using the resource, and the command that removes it.
+    """
 
     cluster: str
     text: str
@@ -43,8 +46,8 @@ class _Item:
 def leftovers(inventory: Inventory) -> tuple[list[str], list[Leftover]]:
     """Find namespaces, data directories and users that are not in the inventory.
 
-    Return two lists. The first names the other clusters that are still running. The second has a
-    Leftover for each stopped cluster, plus one for this cluster if it has unlisted resources.
+    Return the names of other clusters that are still running, and a list of Leftover objects. Each
+    Leftover describes either a stopped cluster or the orphaned resources of this cluster.
     """
     by_cluster: dict[str, list[_Item]] = {}
     for item in _items(inventory):

@@ -74,7 +74,7 @@ CGROUPS = CapabilityCheck(
 
 
 def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
-    """Return a check that starts a test Raft node, or [] if the cluster does not use Raft."""
+    """Return the checks for Raft support, or [] if the cluster does not use Raft."""
     if not server_commands.is_raft(inventory):
         return []
     fix = "Use Redis 7.2 and a RedisRaft module built for it (see docs/replication.md)."
@@ -82,7 +82,7 @@ def raft_trials(inventory: Inventory) -> list[CapabilityCheck]:
 
 
 def disk_trials(inventory: Inventory) -> list[CapabilityCheck]:
-    """Return a check that mounts a disk image, or [] if the inventory does not set `disk`."""
+    """Return the checks for disk image support, or [] if the inventory does not set `disk`."""
     mount = (
         "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
         " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"

@@ -16,7 +16,7 @@ class NoOp:
 
 @dataclass(frozen=True)
 class Step(NoOp):
-    """A heading that groups the following actions into one row of the progress table."""
+    """The start of a new step. All actions in a step share one row of the progress table."""
 
 
 @dataclass(frozen=True)

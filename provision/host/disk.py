@@ -1,6 +1,6 @@
 """Provisioning steps that add or remove a host's disk image (`[cluster] disk`).
 
-The host side is in provision/agent/disk.py.
+The code that runs on the host is in provision/agent/disk.py.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def refusal(inventory: Inventory) -> str:
         )
     if inventory.redis_user == "root":
         return (
-            f"[cluster] disk in {inventory.path} requires root, because only root can mount disks."
+            f"{inventory.path} sets [cluster] disk, but mounting disks requires root."
             f" Remove the setting, or run `{sudo_command()}`."
         )
     return ""
@@ -50,7 +50,7 @@ def command(reason: str, inventory: Inventory, host: Host, request: Request[Any]
 
 
 def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
-    """Mount the host's existing disk image and heal any power cuts.
+    """Mount the host's existing disk image and end any simulated power cut.
 
     This must run before any step that reads the host's data.
     """

@@ -1,14 +1,14 @@
-"""Find directories along a path that non-root users could tamper with."""
+"""Check whether non-root users could tamper with a directory or its parents."""
 
 from __future__ import annotations
 
 
 def exposed_script(folder: str, one_user: bool = False) -> str:
-    """Return a script that lists directories that non-root users could tamper with.
+    """Return a script that checks whether non-root users could tamper with `folder`.
 
-    The script checks `folder` and its parents. Sticky directories such as /tmp are safe, because
-    users cannot remove root's files from them. The owner of / is trusted like root, because the
-    real root user has a different UID inside a user namespace.
+    The script checks `folder` and its parents, and prints each unsafe directory. Sticky directories
+    such as /tmp are safe, because users cannot remove root's files from them. The owner of / is
+    treated as root, because the real root user has a different UID inside a user namespace.
 
     If `one_user` is set, only `folder` itself is checked, and it must belong to the current user.
     """

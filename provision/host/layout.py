@@ -58,7 +58,10 @@ def check_script(folder: str, name: str) -> str:
 
 
 def state_folder(folder: str, name: str) -> str:
-    """Return the directory that tracks a program's installed files and whether `init` has run."""
+    """Return a program's state directory.
+
+    It records which files were installed and whether the program's `init` command has run.
+    """
     return f"{program_folder(folder, name)}.state"
 
 

@@ -30,10 +30,10 @@ POLL_SECONDS = 0.02
 
 
 def create(inventory: Inventory, hosts: Iterable[Host], *, check: bool = False) -> set[str]:
-    """Create or repair the switch and host namespaces. Return the names of the changed hosts.
+    """Create or repair the namespaces for the hosts and the virtual switch.
 
-    If `check` is true, only report which hosts would change. Raises ConnectorError if the kernel
-    rejects a change.
+    Return the names of the hosts that changed. If `check` is true, only report which hosts would
+    change. Raises ConnectorError if the kernel rejects a change.
     """
     hosts = list(hosts)
     switch = inventory.switch_namespace
@@ -107,7 +107,10 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
 
 
 def of_cluster(cluster: str) -> list[str]:
-    """Return the names of the cluster's namespaces on this machine, including the switch."""
+    """Return the names of the cluster's namespaces: one per host, plus the virtual switch.
+
+    Only namespaces that currently exist are included.
+    """
     return [name for name in existing() if name.rpartition("-")[0] == f"fl-{cluster}"]
 
 

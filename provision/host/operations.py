@@ -146,8 +146,8 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
     """Create a cluster's directory and write `kind` to its marker file.
 
-    This also recreates the shared `base` directory, which may have just been removed along with
-    another cluster.
+    This also creates the shared `base` directory, in case it was just removed when another cluster
+    was destroyed.
     """
     for action in marked_folder(facts, path, kind):
         if isinstance(action, Command):
@@ -258,7 +258,10 @@ def quarantine_data(path: str) -> Iterator[Action]:
 
 
 def environment(facts: Facts, name: str, content: bytes, folder: str, run: str) -> Iterator[Action]:
-    """Upload a bundle to the `run` directory and install it as the environment `folder/name`."""
+    """Install a Python environment at `folder/name`, unless it is already installed.
+
+    `content` is the installation bundle, which is first uploaded to the `run` directory.
+    """
     target = f"{folder}/{name}"
     if name in facts.environments:
         yield NoOp(f"{target} is installed")
@@ -277,8 +280,8 @@ def unused_environments(
 ) -> Iterator[Action]:
     """Remove Python environments that are not used by any host or process.
 
-    If the facts are out of date, assume that any environment other than `current` and those in
-    `linked` may be unused. The removal command checks again on the host before it deletes anything.
+    `current` and `linked` identify environments that are known to be in use. The facts may be out
+    of date, so the removal command checks again on the host before it deletes anything.
     """
     others = facts.environments - {current, *linked}
     if not (others if facts.stale else facts.unused_environments):

@@ -17,7 +17,7 @@ from provision.report import Reporter, StepCounts
 
 @dataclass(frozen=True)
 class Stage:
-    """A provisioning stage, which turns a host's facts into actions.
+    """A provisioning stage, which decides what actions to take based on a host's facts.
 
     If `gather_again` is set, facts are refreshed after the stage changes anything. `step` is the
     stage's initial heading in the progress table.

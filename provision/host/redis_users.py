@@ -57,7 +57,7 @@ SINCE = {"client|setinfo": (7, 2, 0)}  # Redis does not start with an unknown co
 
 
 def commands(user: str, redis: tuple[int, ...], replication: str = "crdt") -> list[str]:
-    """Return a user's ACL rules. `redis` is the server version as (major, minor, patch)."""
+    """Return a Redis user's ACL rules. `redis` is the server version as (major, minor, patch)."""
     names = {"worker": WORKER, "driver": WORKER + DRIVER, "reader": READER}.get(user, PEER)
     names += {"raft": RAFT, "wait": WAIT}.get(replication, {}).get(user, "")
     return [f"+{name}" for name in dict.fromkeys(names.split()) if redis >= SINCE.get(name, ())]

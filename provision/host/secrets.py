@@ -4,8 +4,8 @@ Passwords are stored only on the hosts. The gathered facts and the ACL file cont
 hashes. An existing password passes through the controller only when it must be copied to another
 host.
 
-A new password is generated only if no host has one for that user. If hosts disagree, the most
-common password wins.
+A Redis user gets a new password only if no host has one yet. If the hosts have different passwords
+for a user, the most common one is used.
 """
 
 from __future__ import annotations
@@ -78,8 +78,8 @@ def majority_hashes(
 def missing_secrets(hashes: Mapping[str, str], facts: Iterable[Facts]) -> list[str]:
     """Return the Redis users whose passwords might exist only on an unreachable host.
 
-    A user that is missing from every host's ACL file is not included. Such a user is new in this
-    version of faultline, so it has no password yet.
+    Users that do not appear in any ACL file are skipped. They were added in this version of
+    faultline, so they have no passwords yet.
     """
     files = [fact.redis_users for fact in facts if fact.redis_users]
     existing = frozenset().union(*files) if files else frozenset(USERS)

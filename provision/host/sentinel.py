@@ -52,7 +52,7 @@ def files(
 
 
 def addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
-    """Return a {host, address, port} entry for each host, as used in the JSON config files."""
+    """Return each host's name, address and port, in the format of the JSON config files."""
     return [{"host": host.name, "address": host.address, "port": port} for host in hosts]
 
 

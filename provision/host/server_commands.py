@@ -1,8 +1,8 @@
 """Shell commands that locate and validate a host's Redis server and Python interpreter.
 
-Both are detected automatically unless the inventory sets their paths. The Raft server and module
-are not packaged, so their paths must always be set. Because root launches these files, they must
-not be writable by other users.
+Both are detected automatically unless the inventory sets their paths. There are no system packages
+for the Raft server and module, so a Raft cluster must always set those paths. All of these files
+are launched by root, so they must not be writable by other users.
 """
 
 from __future__ import annotations

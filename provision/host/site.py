@@ -102,7 +102,10 @@ class Site:
         )
 
     def software(self, facts: Facts) -> Iterator[Action]:
-        """Install missing programs on a remote host. Local hosts are handled earlier."""
+        """Install any missing system programs on a remote host.
+
+        For local hosts, the programs have already been installed on this machine.
+        """
         check_format(facts)
         if not self._shares_machine:
             yield from software(facts)
@@ -446,7 +449,10 @@ def _cached_packages(requirements: tuple[str, ...], platform: Platform) -> Bundl
 
 
 def _for_python(name: str, facts: Facts) -> str:
-    """Return an environment's name, with a unique suffix if it uses a non-system Python."""
+    """Return the name to use for a Python environment.
+
+    Unless the host uses the system Python, a hash of the interpreter's path is appended to `name`.
+    """
     python = facts.python_path
     return name if python.startswith("/usr/bin/") else f"{name}-{crc32(python.encode()):x}"
 
@@ -454,8 +460,8 @@ def _for_python(name: str, facts: Facts) -> str:
 def _pending(facts: Facts) -> frozenset[str]:
     """Return the programs that need a restart.
 
-    This includes Redis if a runtime change has locked out its admin user, because only a restart
-    can restore access.
+    Redis is included if its settings were changed at runtime and the `admin` user can no longer log
+    in. Only a restart can restore access.
     """
     locked_out = facts.library.get("changed") and not facts.library.get("ping")
     return facts.pending | ({REDIS} if locked_out else set())

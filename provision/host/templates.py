@@ -1,4 +1,4 @@
-"""Render the templates in supervisor/. A template that uses an undefined value is an error."""
+"""Render the Jinja templates in supervisor/. Undefined variables raise an error."""
 
 from __future__ import annotations
 

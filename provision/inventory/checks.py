@@ -108,20 +108,21 @@ def _check_raft(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: li
     if hosts and len(hosts) % 2 == 0:
         problems.append(
             f'[redis] replication = "raft" requires an odd number of hosts, got {len(hosts)}.'
-            f" Raft needs a majority, so {len(hosts)} hosts tolerate no more failures than"
-            f" {len(hosts) - 1}."
+            f" Raft needs a majority, so a cluster of {len(hosts)} tolerates no more failures than"
+            f" a cluster of {len(hosts) - 1}."
         )
     for key, file in (("raft_server", "Redis 7.2 server"), ("raft_module", "RedisRaft module")):
         if redis.get(key) == "":
             problems.append(
                 f'[redis] {key} is required with replication = "raft". Set it to the path of the'
-                f" {file} on the hosts. Debian does not package it (see docs/replication.md)."
+                f" {file} on the hosts. There is no Debian package for it"
+                " (see docs/replication.md)."
             )
     if redis.get("durability") is not None:
         problems.append(
             f'[redis] durability = "{redis["durability"]}" cannot be used with replication ='
-            ' "raft", which always saves a write to disk on a majority of nodes before'
-            " acknowledging it. Remove the setting."
+            ' "raft". Raft always waits until a majority of nodes have saved each write to disk.'
+            " Remove the setting."
         )
 
 
@@ -130,15 +131,15 @@ def _check_wait(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: li
     if len(hosts) < WAIT_HOSTS or len(hosts) % 2 == 0:
         problems.append(
             f'[redis] replication = "wait" requires an odd number of hosts (at least {WAIT_HOSTS}),'
-            f" got {len(hosts)}. A majority of the Sentinels elects the primary, so an even number"
-            " adds no fault tolerance."
+            f" got {len(hosts)}. The primary is elected by majority vote, so an even number of"
+            " hosts adds no fault tolerance."
         )
     durability = redis.get("durability")
     if durability not in (None, "aof"):
         problems.append(
             f'[redis] durability must be "aof" with replication = "wait", got {durability!r}.'
-            " Otherwise, a primary that loses data in a restart would erase it from its replicas"
-            " too. Remove the setting."
+            " Otherwise, any data that the primary loses in a restart would also be erased from its"
+            " replicas. Remove the setting."
         )
     if redis.get("port") == redis.get("sentinel_port"):
         problems.append(

@@ -34,7 +34,10 @@ def split(line: str) -> tuple[str, ...]:
 
 
 def shell_word(line: str, variables: Collection[str]) -> str:
-    """Return unquoted shell syntax found in `line`, such as `>` or `$HOME`, or "" if none."""
+    """Look for unquoted shell syntax in `line`, such as `>` or `$HOME`.
+
+    Return the matching text, or "" if there is none.
+    """
     bare = _QUOTED.sub(lambda quoted: "" if quoted[0] == "\\\n" else "''", line)
     known = {*variables, "HOME", "HOSTNAME", "PATH", "PWD", "USER"}
     found = [match[0] for match in _VARIABLE.finditer(bare) if match[1] in known]

@@ -53,7 +53,7 @@ def text(pattern: str, allowed: str, default: Any = REQUIRED) -> Field:
 
 
 def number(low: int, high: int, default: Any = REQUIRED) -> Field:
-    """Return an integer field. It also accepts "auto" if that is the default."""
+    """Return an integer field. If `default` is "auto", the field also accepts "auto"."""
     words = ["auto"] if default == "auto" else []
     allowed = f"an integer between {low} and {high}"
     if words:
@@ -94,7 +94,7 @@ def or_table(field: Field) -> Field:
             return {name: field.accept(one) for name, one in value.items()}
         return field.accept(value)
 
-    return Field(f"{field.allowed} (or a table with one per host)", accept, field.default)
+    return Field(f"{field.allowed} (or a table with one value per host)", accept, field.default)
 
 
 def variables() -> Field:
@@ -146,9 +146,9 @@ def absolute_path(default: Any = REQUIRED) -> Field:
 
 
 def size(default: int | str, minimum: int = 1) -> Field:
-    """Return a field for a byte size with an optional unit.
+    """Return a field for a size, given in bytes or with a unit such as MiB.
 
-    It also accepts "auto" if that is the default.
+    If `default` is "auto", the field also accepts "auto".
     """
     quantity: units.Quantity[int | str] = units.size(minimum)
     if default == "auto":

@@ -180,10 +180,10 @@ class Inventory:
 
     @property
     def replicas(self) -> tuple[Host, ...]:
-        """The hosts that represent the cluster's replicas, one host per replica.
+        """The hosts after which the cluster's replicas are named.
 
         In `crdt` mode, every host has its own replica. The other modes have a single replica, which
-        is named after the first host even if it spans several servers.
+        may span several servers and is named after the first host.
         """
         return self.redis_hosts if self.redis.replication == "crdt" else self.redis_hosts[:1]
 
@@ -207,7 +207,7 @@ class Inventory:
         raise KeyError(f'There is no host "{name}" in {self.path}. {nearest(name, names)}')
 
     def credentials(self) -> bytes:
-        """Return the `[job] credentials` file as NAME=VALUE lines, or b"" if none is set."""
+        """Return the `[job] credentials` file as NAME=VALUE lines, or b"" if there is no file."""
         return read_credentials(self.job.credentials).encode() if self.job.credentials else b""
 
     def cluster_folder(self, host: Host) -> str:

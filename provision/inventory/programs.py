@@ -63,7 +63,7 @@ class Role:
 
 @dataclass(frozen=True)
 class UserProgram:
-    """A user-defined program, with one Role for each host it runs on."""
+    """A user-defined program. It has a `Role` for each host, which holds that host's commands."""
 
     name: str
     roles: tuple[Role, ...]
@@ -80,7 +80,10 @@ class UserProgram:
 
     @property
     def lines(self) -> list[tuple[str, str]]:
-        """The distinct (key, command line) pairs across all hosts."""
+        """The program's command lines from all hosts, without duplicates.
+
+        Each item is a (key, line) pair, where the key is "command", "init" or "ready".
+        """
         return list(dict.fromkeys(pair for role in self.roles for pair in role.lines.items()))
 
 
@@ -158,6 +161,6 @@ def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
             if word := command_lines.shell_word(line, dict(program.environment)):
                 yield (
                     f"[[programs]] {program.name}: {key} is not run by a shell, so {word} would be"
-                    " passed literally. Wrap the line in `sh -c '...'`, or quote the argument if"
-                    " that is what you want."
+                    " passed literally. To use shell syntax, wrap the line in `sh -c '...'`."
+                    " Otherwise, quote the argument."
                 )

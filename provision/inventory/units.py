@@ -65,7 +65,7 @@ class Quantity(Generic[T_co]):
 
 
 def listed(given: ListOption, separator: str | None = ",") -> list[str]:
-    """Normalize "h1,h2" or ["h1", "h2"] to a list. If `separator` is None, do not split."""
+    """Convert "h1,h2" or ["h1", "h2"] to a list. Strings are not split if `separator` is None."""
     is_one = isinstance(given, str) or not isinstance(given, Iterable)
     items = [] if given is None else [str(given)] if is_one else map(str, given)  # type: ignore[arg-type]
     if separator is None:
@@ -128,7 +128,7 @@ def share() -> Quantity[float]:
 
 
 def describe_duration(seconds: float) -> str:
-    """Format a duration in the largest unit that divides it evenly, such as 50ms or 2h."""
+    """Format a duration in the most convenient unit, such as 50ms or 2h."""
     if seconds > 86400 and seconds % 86400 == 0:
         return f"{seconds // 86400:.0f}d"
     for unit, length in (("h", 3600), ("m", 60), ("s", 1)):

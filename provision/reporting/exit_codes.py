@@ -1,8 +1,8 @@
-"""Exit codes, and the conversion of a command's errors into exit codes.
+"""Define the exit codes, and map errors to them.
 
 - 0: success.
 - 1: a check failed, or the work is incomplete.
-- 2: a usage error, or the answer is unknown.
+- 2: a usage error, or the result could not be determined.
 - 130: interrupted.
 - 141: standard output was closed early (the code that a shell reports for SIGPIPE).
 """

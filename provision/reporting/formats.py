@@ -33,7 +33,7 @@ def format_inputs(globs: str) -> str:
 
 
 def format_size(count: float) -> str:
-    """Format a number of bytes, in powers of ten."""
+    """Format a number of bytes in decimal units, such as kB or MB."""
     for unit in ("B", "kB", "MB", "GB"):
         if count < 1000 or unit == "GB":
             return f"{count:.0f} {unit}" if unit == "B" else f"{count:.1f} {unit}"
@@ -87,7 +87,7 @@ def format_checkpoint(checkpoint: dict[str, Any]) -> str:
 
 
 def format_not_ready(reason: str) -> str:
-    """Format the reason a program is not ready, keeping any details that follow it."""
+    """Return a human-readable version of the reason why a program is not ready."""
     for value, label in NOT_READY_LABELS.items():
         if reason.startswith(value):
             return label + reason.removeprefix(value)

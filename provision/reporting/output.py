@@ -1,7 +1,7 @@
 """Write text and JSON to standard output, and exit quietly on a broken pipe (`fab ... | head`).
 
-Restoring SIGPIPE's default action would not be enough. It would also kill the command when a pipe
-to a child process or a host breaks, with no chance to clean up on the hosts.
+We cannot simply restore SIGPIPE's default action. A broken pipe to a child process or a host would
+then kill the command before it could clean up.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ class Listener:
         self.warnings: list[str] = []
 
     def say(self, text: str) -> None:
-        """Report a step."""
+        """Report a progress message."""
 
     def warn(self, text: str) -> None:
         """Report a warning."""
@@ -66,7 +66,7 @@ class Listener:
     def confirm(self, command: str, question: str) -> None:  # noqa: ARG002
         """Ask for confirmation before a step that cannot be undone.
 
-        Raises Declined if the user says no, or UsageError if there is no user to ask.
+        Raises Declined if the user says no, or UsageError if the session is not interactive.
         """
         raise UsageError(f"{command} needs confirmation. Pass yes=True to confirm.")
 

@@ -1,8 +1,8 @@
 """Drop root privileges when writing to another user's directory.
 
 With `sudo fab`, runs are saved in a directory that belongs to a regular user. Writing there as root
-is unsafe, because the user could plant symlinks. New files should also belong to that user, so that
-they can be deleted without sudo.
+is unsafe, because the user could plant symlinks. It would also create files that the user cannot
+delete without sudo.
 """
 
 from __future__ import annotations

@@ -43,7 +43,10 @@ def read_text(path: str | Path) -> str:
 
 
 def parse_toml(text: str, name: str) -> dict[str, Any]:
-    """Parse TOML from the file `name`. Raises UsageError, quoting the line, if it is invalid."""
+    """Parse `text` as TOML. `name` is the file name to use in error messages.
+
+    Raises UsageError if the syntax is invalid. The message quotes the offending line.
+    """
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

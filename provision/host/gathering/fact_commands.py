@@ -150,18 +150,18 @@ def disk_script(folder: str) -> str:
 
 
 def foreign_script(*folders: str) -> str:
-    """Return a script that lists directories that faultline did not create.
+    """Return a script that prints each directory in `folders` not created by faultline.
 
-    The script checks each path in `folders`, skipping any that do not exist.
+    Directories that do not exist are skipped.
     """
     return f"{OURS}\nfor f in {' '.join(folders)}; do [ ! -d $f ] || ours $f || echo $f; done"
 
 
 def is_damaged(folder: str) -> str:
-    """Return a shell command that tests whether corrupt data kept Redis from starting.
+    """Return a shell command that tests whether Redis failed to start because of corrupt data.
 
-    Only the last completed attempt counts, because supervisord may be in the middle of a retry.
-    Data written by an incompatible server is not considered corrupt.
+    It checks the last completed startup attempt, because supervisord may be in the middle of
+    another one. Data written by an incompatible server is not considered corrupt.
     """
     return (
         f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"
@@ -196,9 +196,10 @@ def redis_failure(folder: str) -> str:
 
 
 def unused_script(cluster_folder: str) -> str:
-    """Return a script that lists installed Python environments that are no longer in use.
+    """Return a script that lists the unused Python environments.
 
-    An environment is in use if a host links to it or it appears in a process's command line.
+    An environment is in use if a host has a symlink to it, or if its path appears in the command
+    line of a running process.
     """
     return (
         f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"

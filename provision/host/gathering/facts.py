@@ -127,7 +127,10 @@ def version(text: str) -> tuple[int, ...]:
 
 
 def product(text: str) -> str:
-    """Parse `--version` output into a string such as "Valkey 8.1", or "" if it has no version."""
+    """Extract the product name and version, such as "Valkey 8.1", from `--version` output.
+
+    Return "" if the output contains no version.
+    """
     match = re.search(r"v=(\d+\.\d+)", text)
     return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
 
@@ -172,7 +175,10 @@ def paths(text: str) -> dict[str, PathFact]:
 
 
 def library(text: str) -> dict[str, Any]:
-    """Parse a JSON object, or return {} if the command failed, as it does on a new host."""
+    """Parse the JSON output of the command that checks the Redis function library.
+
+    Return {} if the command failed, which is normal on a new host.
+    """
     try:
         answer = json.loads(text)
     except ValueError:

@@ -1,6 +1,7 @@
-"""Command prefixes that give a process a per-host hostname, user and shared memory.
+"""Command prefixes that isolate a process, as if each host were a separate machine.
 
-The host side is in provision/agent/programs/isolation.py.
+They set up the process's hostname, user and shared memory. The code that runs on the host is in
+provision/agent/programs/isolation.py.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from provision.inventory.model import Host, Inventory
 
 
 def for_programs(inventory: Inventory, host: Host) -> list[str]:
-    """Return the command prefix that isolates a user program. It must be run as root."""
+    """Return the command prefix that isolates a user program. The prefix requires root."""
     python = f"{inventory.folder(host)}/env/bin/python"
     memory = [] if _mentions(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
     settings = [*_settings(inventory, host), *memory, "user"]
@@ -41,8 +42,8 @@ def _settings(inventory: Inventory, host: Host) -> list[str]:
 
 
 def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
-    """Return True if the host's settings mention `folder`.
+    """Return True if the path `folder` appears in the host's settings.
 
-    Such a directory must not be hidden from the host's programs when they are isolated.
+    If it does, the host's programs may need that directory, so isolation must not hide it.
     """
     return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))

@@ -109,7 +109,7 @@ class Watch:
     def broken(
         self, answers: Mapping[str, Mapping[str, NotReady]], now: float
     ) -> set[tuple[str, str]]:
-        """Return the (host, program) pairs that are no longer worth waiting for."""
+        """Return a (host, program) pair for each program that is unlikely ever to become ready."""
         found = {(host, name): why for host in answers for name, why in answers[host].items()}
         if self._waiting - found.keys():
             self._progress = now
@@ -135,7 +135,7 @@ class Watch:
 
 
 def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
-    """Return the tail of a program's log, with duplicate lines from restarts removed."""
+    """Return the tail of a program's log, without the duplicate lines that restarts produce."""
     path = f"{inventory.folder(host)}/log/{program.name}.log"
     printed = connector.run(f"tail -n {LOG_LINES} {path} | tail -c 1500", check=False).stdout
     lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
@@ -155,7 +155,7 @@ def _advice(printed: str, program: UserProgram, folder: Path) -> list[str]:
         pip = json.dumps([*program.pip, missed[-1]])
         return [
             f"On hosts, python3 uses {python}, not your virtual environment.",
-            f"Set pip = {pip} under [[programs]] (the package name may differ).",
+            f"Set pip = {pip} under [[programs]]. The package name may differ from the module's.",
         ]
     if re.search("No such file|can't cd|cannot open", printed):
         return ["Only listed files are copied to hosts. Add any missing paths to files = [...]."]

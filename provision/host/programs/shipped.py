@@ -22,8 +22,9 @@ LARGEST = 256 << 20
 def archive(
     program: str, words: Iterable[str], files: Iterable[str], folder: Path, data: str
 ) -> bytes:
-    """Build a reproducible tar archive of `files` and any files mentioned in `words`.
+    """Build a reproducible tar archive of a program's files.
 
+    The archive contains `files`, plus any files that appear in the command-line arguments `words`.
     Paths are relative to `folder`. `data` is the program's working directory on the host. Raises
     PreconditionError.
     """

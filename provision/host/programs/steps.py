@@ -1,7 +1,8 @@
 """Install the directories, start scripts and readiness checks for user programs.
 
-Each program has a writable working directory. Its files are unpacked there by the program's user
-(provision/agent/programs/prepare.py), so root never follows a path that the program controls.
+Each program has a writable working directory, where it could plant symlinks. Its files are
+therefore unpacked as the program's user rather than as root (see
+provision/agent/programs/prepare.py).
 """
 
 from __future__ import annotations

@@ -38,7 +38,7 @@ class SupervisedProcess:
 def parse_processes(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
     """Build the process list from supervisord's process info, using its log to count restarts.
 
-    Stopped extra workers are omitted.
+    Workers that exist only for scaling up are omitted while they are stopped.
     """
     extra = {info["name"]: info["statename"] for info in infos if info["group"] == EXTRA_WORKERS}
     starts: Counter[str] = Counter()

@@ -40,10 +40,10 @@ def supervisorctl(folder: str) -> str:
 
 
 def terminate(python: str, folder: str, users: list[str], *, now: bool = False) -> Command:
-    """Return a command that stops all processes that belong to a data directory.
+    """Return a command that stops all processes of the host whose data directory is `folder`.
 
-    If `now` is set, it uses SIGKILL, so Redis does not save. `python` is a shell expression for the
-    interpreter.
+    If `now` is set, the command uses SIGKILL, so Redis has no chance to save its data. `python` is
+    a shell expression for the interpreter.
     """
     command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
     return Command(f"stop the processes in {folder}", command, stdin)
@@ -118,10 +118,10 @@ def supervised(
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
-    """Heal faults whose expiry timer has died, and faults that keep a program stopped.
+    """Heal any fault that has lost its expiry timer or is keeping a program stopped.
 
-    A fault that keeps a program stopped is normally healed when that program is started
-    individually. This does not happen when supervisord itself starts, so the fault is healed here.
+    Starting a single program heals the fault that stopped it. Starting supervisord does not, so
+    provisioning has to heal those faults explicitly.
     """
     ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
     if not ids:
