@@ -50,7 +50,7 @@ class StudyCommands(Commands):
     def experiment(
         self,
         name: Annotated[
-            Text, "An experiment listed by `fab experiments`, or your own FILE.py."
+            Text, "Experiment name as listed by `fab experiments`, or the path to a Python file."
         ] = None,
         *,
         quick: Quick = False,
@@ -96,8 +96,9 @@ class StudyCommands(Commands):
         seed: Annotated[Number, "Random seed, for reproducible runs."] = None,
         workload: Annotated[
             Text,
-            "One of job (default), stream, map-reduce, mixed, slow-job or none. Use none if your"
-            " own clients provide the load. With counting = false, the workload is always none.",
+            "Workload to run: job (default), stream, map-reduce, mixed, slow-job or none. Use"
+            " 'none' if your own clients provide the load. No workload runs if the inventory sets"
+            " counting = false.",
         ] = None,
         faults: Annotated[
             Names,
@@ -117,7 +118,8 @@ class StudyCommands(Commands):
     ) -> "Result[Judgements]":
         """Inject random faults under load and verify every count.
 
-        Faults are also injected into your programs, which must be ready again at the end.
+        If the cluster runs your own programs, this also injects faults into them and checks that
+        they are ready again afterwards.
 
         Example: fab chaos --duration 5m --seed 7 --faults kill-redis,partition
         """
@@ -185,17 +187,17 @@ class StudyCommands(Commands):
         ] = None,
         python: Annotated[
             File,
-            "Python interpreter for submissions. If it has the redis package, its installed"
-            " packages are used too.",
+            "Python interpreter for running submissions. If it has redis-py installed, submissions"
+            " also use that interpreter's packages.",
         ] = None,
         output: Annotated[File, "Directory for grades and feedback (default: grades)."] = "grades",
         csv: Annotated[bool, "Print CSV, with one line per run."] = False,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
-        Each solution runs unmodified in a sandbox. Its counts are first compared with a serial
-        count. Its counts under each fault are then compared with its fault-free counts. If grading
-        is interrupted, run the same command again to resume.
+        Each solution runs unmodified in a sandbox. It first runs without faults, and its word
+        counts are compared with a reference count. It must then reproduce its own counts under each
+        fault. If grading is interrupted, run the same command again to resume.
 
         Example: fab grade submissions --lab 2 --points points.toml
         """

@@ -1,4 +1,4 @@
-"""Check a client history, and save it as a run with the faults from the same period."""
+"""Check a client history and save it as a run, along with any faults that occurred during it."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def record_history(
             f"Cannot read the fault history from {host}: {reason.removeprefix(f'{host}: ')}"
         )
     answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
-    hint = f"Run `fab timeline --run {path.name}` to draw it."
+    hint = f"Run `fab timeline --run {path.name}` to plot the history."
     return Result(answer, [str(verdict), str(path), hint])
 
 
@@ -86,7 +86,7 @@ def keep_history(
     """Save a history with its verdict and faults, and return the run's path.
 
     ``logs`` maps file names to their contents. If a host's faults could not be read, ``missing``
-    maps the host's name to the error. Raises RunError.
+    maps the host's name to the error. Raises RunError if the run cannot be saved.
     """
     start, end = _span(operations)
     events = client_events(operations, verdict.witness) + lost_events(verdict.lost, end - start)
@@ -174,7 +174,7 @@ def seconds(
 
 
 def client_events(operations: Sequence[Operation], witness: Sequence[Operation]) -> list[Event]:
-    """Return events for slow operations and for the operations that prove a violation."""
+    """Return timeline events for slow operations and for any that prove a consistency violation."""
     longest = nlargest(SHOWN, operations, key=lambda one: one.ended - one.began)
     waits = [one for one in longest if one.ended - one.began > LONG_SECONDS and one not in witness]
     return [
@@ -187,10 +187,10 @@ def client_events(operations: Sequence[Operation], witness: Sequence[Operation])
 
 
 def lost_events(lost: Sequence[Operation], length: float) -> list[Event]:
-    """Return an event for each period in which a client's acknowledged writes were lost.
+    """Return timeline events that show when each client's acknowledged writes were lost.
 
-    ``length`` is the duration of the history in seconds. If the number of affected clients exceeds
-    LANES, their events share a single row of the timeline.
+    ``length`` is the duration of the history in seconds. If too many clients are affected to give
+    each its own row (see LANES), they share a single row.
     """
     is_shared = len({one.process for one in lost}) > LANES
     stretches: dict[str, list[list[Operation]]] = defaultdict(list)

@@ -1,8 +1,8 @@
 """Measure how long a stream takes to recover from each fault.
 
-A file's latency is only known once it is committed, which may be long after the fault. The latency
-for each second is therefore taken to be the p99 or the age of the oldest file in flight, whichever
-is greater.
+A file's latency is not known until the file is committed, which may be long after the fault. To
+detect a stall as it happens, we define each second's latency as the p99 latency or the age of the
+oldest file in flight, whichever is greater.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ def recoveries(
 
 
 def _latency(row: Mapping[str, float | None]) -> float:
-    """Return the latency for a one-second row, in milliseconds."""
+    """Return the latency in milliseconds for one second of the run."""
     return max(row["p99_ms"] or 0.0, 1000 * (row["oldest"] or 0.0))
 
 
@@ -89,7 +89,7 @@ def _faults(events: Sequence[Event], start: float) -> list[dict[str, Any]]:
 
 
 def line(recovery: Mapping[str, Any]) -> str:
-    """Describe a recovery in one line."""
+    """Return a one-line summary of how the stream recovered from a fault."""
     if recovery["peak_ms"] <= LIMIT * recovery["before_ms"]:
         return f"{recovery['text']}: latency stayed normal (peak {recovery['peak_ms']:,.0f} ms)"
     before, peak = (f"{recovery[key]:,.0f} ms" for key in ("before_ms", "peak_ms"))

@@ -1,7 +1,7 @@
 """Combine the hosts' measurements into a second-by-second table for a run.
 
-Counters are cumulative from the start of the job, and are interpolated between rows. Missing rows
-are therefore harmless, because a gap simply shows the average rate.
+Counters are cumulative from the start of the job, and are interpolated between measurements. If
+some measurements are missing, the table simply shows the average rate over the gap.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
 def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
     """Return a lower bound on the number of inputs still to be counted at a given time.
 
-    For each host, this compares the measurements just before and just after that time, and uses the
-    one that shows more progress. The earlier one can be too low because the job may finish between
-    measurements. The later one can be too low because Redis may lose counts.
+    Each host's progress is read from the measurements just before and just after that time, and the
+    higher value is used. Both are needed because the job may finish, or Redis may lose counts,
+    between two measurements.
     """
     total = 0
     for host_rows in rows.values():
@@ -65,10 +65,10 @@ class _Host:
         return self._value(lambda row: row.get(key, 0), at) - float(self._rows[0].get(key, 0))
 
     def applied(self, at: float) -> dict[str, float]:
-        """Return how many splits this host's replica had applied at time ``at``.
+        """Return how many splits this host's replica had applied at the given time.
 
-        The numbers are keyed by the host that queued the splits. Return {} if this host has no
-        replica.
+        The result is broken down by the host that queued the splits. It is empty if this host has
+        no replica.
         """
 
         def splits(row: Row) -> dict[str, int]:
@@ -86,18 +86,18 @@ class _Host:
         return read(before) + share * (read(row) - read(before))
 
     def until(self, at: float) -> int:
-        """Return how many rows had been recorded by time ``at``, with 0.5 s of tolerance."""
+        """Return how many rows had been recorded by the given time, with a tolerance of 0.5 s."""
         return bisect_right(self._times, at + 0.5)
 
     def latest(self, at: float) -> Row:
-        """Return the last row at or before ``at``, falling back to the first recorded row.
+        """Return the most recent row as of the given time, or the first row if there was none yet.
 
-        Using a later row would make a change appear one second before the event that caused it.
+        Rounding up to the next row would make a change appear before the event that caused it.
         """
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
     def speeds(self, at: float) -> dict[str, float | None]:
-        """Return each worker's median throughput around time ``at``.
+        """Return each worker's median throughput around the given time.
 
         Throughput is in bytes per second and excludes idle time.
         """
@@ -201,7 +201,7 @@ def percentile(histogram: Histogram, share: float) -> float | None:
 
 
 def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | None]:
-    """Return several percentiles. This matches HdrHistogram's results but is ten times faster."""
+    """Return several percentiles, giving the same results as HdrHistogram ten times faster."""
     if not histogram:
         return [None for _ in shares]
     counts = sorted((int(value), count) for value, count in histogram.items())

@@ -84,10 +84,10 @@ class Reply:
 
 @dataclass
 class Command:
-    """A command declaration.
+    """A command's name, help text and implementation.
 
-    The `own_process` and `no_cluster` decorators set the corresponding fields. An alias reuses
-    another command's implementation, and `preset` holds the option values that it always passes.
+    The `own_process` and `no_cluster` fields are set by the decorators of the same name. If the
+    command is an alias, `preset` holds the fixed options to pass to the original command.
     """
 
     body: Callable[..., AnyResult]
@@ -122,7 +122,7 @@ class Command:
         }
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
-        """Run the command in this process. The options must have gone through `checked`."""
+        """Run the command in this process. Validate the options with `checked()` first."""
         return self.body(Commands(inventory, listener), **options, **self.preset)
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
@@ -191,6 +191,6 @@ def own_process(method: F) -> F:
 
 
 def no_cluster(method: F) -> F:
-    """Declare that a command takes no inventory."""
+    """Declare that a command does not use an inventory."""
     method.command.no_cluster = True  # type: ignore[attr-defined]
     return method

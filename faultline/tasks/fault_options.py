@@ -61,8 +61,8 @@ class LastingProcess(Process, total=False):
 
 
 Cpu = Annotated[Percent, "CPU limit as a percentage of one core (50 is half a core)."]
-To = Annotated[Percent, "CPU limit as a share of the CPU time now available, such as 50%."]
-Unmeasured = Annotated[bool, "Skip measuring the effect, which takes a few seconds."]
+To = Annotated[Percent, "CPU limit relative to what the process can currently use, such as 50%."]
+Unmeasured = Annotated[bool, "Do not measure the fault's effect. This saves a few seconds."]
 OnlyHosts = Annotated[
     Hosts, "Limit the command to these hosts, such as h1,h2 (default: all affected hosts)."
 ]
@@ -97,14 +97,16 @@ class Shape(TypedDict, total=False):
     ]
     ring: Annotated[
         bool,
-        "Form a ring in which each host reaches a different majority. Requires at least 3 hosts.",
+        "Partition the network into a ring, so that each host sees a different majority of the"
+        " cluster. Requires at least 3 hosts.",
     ]
     random: Annotated[bool, "Block a random set of one-way links."]
     seed: Seed
     loss: Annotated[Percent, "Drop only this percentage of packets."]
-    rate: Annotated[Text, "Limit the bandwidth (such as 1mbit) instead of blocking traffic."]
+    rate: Annotated[Text, "Limit traffic to this rate (such as 1mbit) instead of blocking it."]
     delay: Annotated[
-        Duration, "Delay packets in each direction (such as 50ms) instead of dropping them."
+        Duration,
+        "Add this much delay (such as 50ms) in each direction instead of dropping packets.",
     ]
     jitter: Annotated[Duration, "Vary --delay randomly by this much, such as 10ms."]
     port: Annotated[

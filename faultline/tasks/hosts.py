@@ -153,7 +153,7 @@ class HostCommands(Commands):
         self,
         *,
         host: Annotated[Hosts, "Host name. With --job, you can list several hosts."] = None,
-        process: Annotated[Text, "Process name as shown by `fab status`, or supervisord."] = None,
+        process: Annotated[Text, "Process name as shown by `fab status`, or 'supervisord'."] = None,
         job: Annotated[
             Text, "Show the app's output for this map-reduce job instead of a process log."
         ] = None,
@@ -231,8 +231,9 @@ class HostCommands(Commands):
     ) -> "Result[Ran]":
         """Run a program as root inside the local cluster.
 
-        Without root, the hosts run in private namespaces that other programs cannot see. This
-        command runs a program inside those namespaces and exits with the program's exit code.
+        If you created the cluster as an ordinary user, its hosts run in private namespaces that
+        other programs cannot see. This command runs a program inside those namespaces and exits
+        with the program's exit code.
 
         Example: fab exec --host h1 ip address
         """

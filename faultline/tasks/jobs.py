@@ -61,7 +61,7 @@ class JobOptions(TypedDict, total=False):
     local: Annotated[
         bool, "Count each host's local files. Use this when the hosts have different files."
     ]
-    no_speculation: Annotated[bool, "Do not let idle workers count backup copies of slow splits."]
+    no_speculation: Annotated[bool, "Do not let idle workers make a second attempt at slow splits."]
     write_quorum: Annotated[
         Number,
         "Number of replicas that must acknowledge a commit (default: from the inventory).",
@@ -69,14 +69,14 @@ class JobOptions(TypedDict, total=False):
     workers: Annotated[Number, "Number of workers, spread evenly across the hosts (default: all)."]
     publish: Annotated[
         Number,
-        "How many of the most frequent words to publish in the sorted set, or 'all'. The"
-        " default, 'auto', publishes 100,000.",
+        "Number of top words to publish in the Redis sorted set, or 'all'. The default, 'auto',"
+        " publishes 100,000 words.",
     ]
     commit: Annotated[
         Text,
         Value("METHOD"),
-        "Commit method (default: delta). With a single replica, you can also use fcall,"
-        " pipeline or per-word for comparison.",
+        "How workers commit their counts (default: delta). The alternatives 'fcall', 'pipeline' and"
+        " 'per-word' are provided for comparison and only work with a single replica.",
     ]
     update: Annotated[
         bool,
@@ -108,7 +108,7 @@ class StreamOptions(TypedDict, total=False):
     batch: Annotated[
         Number,
         "Number of files to send at a time, keeping the same average rate (default: 1). With"
-        " tweets-csv, this is the number of tweets per input.",
+        " --tokenizer tweets-csv, this is the number of tweets to send at a time.",
     ]
     policy: Annotated[
         Text,
@@ -130,8 +130,8 @@ class TaskOptions(TypedDict, total=False):
     ]
     maps: Annotated[
         Number,
-        "Approximate number of map tasks. The default is one per 16 MiB, or depends on the"
-        " number of workers with --engine cluster.",
+        "Approximate number of map tasks (default: one per 16 MiB of input). With --engine cluster,"
+        " the default depends on the number of workers.",
     ]
     reduces: Annotated[Number, "Number of reduce tasks. Each writes one output file (default: 1)."]
     name: Annotated[Text, "Job name (default: generated). Requires --engine cluster."]
@@ -167,11 +167,11 @@ class JobCommands(Commands):
         """Count the words in files and show the most frequent ones.
 
         Without --input or --name, the files come from the [job] input setting in the inventory. If
-        that is not set either, the command starts a 150-second sample job, or attaches to it if it
-        is already running.
+        that is not set either, the command starts a 150-second sample job, or attaches to the one
+        already running.
 
         Press Ctrl-C to detach and leave the job running. Exits with code 1 if any splits failed, or
-        if the job already existed and its files have changed.
+        if you attach to an existing job whose files have changed.
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
@@ -275,7 +275,7 @@ class JobCommands(Commands):
             "Pass KEY=VALUE to the app. Can be repeated.",
         ] = (),
         engine: Annotated[
-            Text, "One of sequential (default), cluster, processes, dask, spark or ray."
+            Text, "Engine to use: sequential (default), cluster, processes, dask, spark or ray."
         ] = None,
         address: Annotated[
             Text,
@@ -369,7 +369,8 @@ class JobCommands(Commands):
         job: Annotated[Text, "Job name."] = None,
         older_than: Annotated[
             Duration,
-            "Delete finished jobs that started more than this long ago, such as 7d or 12h.",
+            "Delete finished jobs older than this, such as 7d or 12h. Age is measured from the"
+            " start of the job.",
         ] = None,
         all_but: Annotated[
             Number, "Keep this many of the newest jobs and delete all other finished jobs."
@@ -378,7 +379,7 @@ class JobCommands(Commands):
     ) -> "Result[Deleted]":
         """Delete finished jobs from all replicas and hosts.
 
-        If a host is unreachable, it deletes the jobs when it comes back.
+        An unreachable host deletes its copy of the jobs when it comes back online.
 
         Example: fab delete-job --older-than 7d
         """

@@ -37,8 +37,8 @@ class Fault(dict[Key, Any]):
     def __enter__(self) -> Self:
         """Keep the fault active until the `with` block exits.
 
-        Raises `Error` if the fault is a kill or power cut with no duration, because the killed
-        processes restart immediately. A fault that only killed Redis is exempt from this check.
+        Kills and power cuts need a duration (`for_`), because the processes would otherwise restart
+        immediately. Raises `Error` if the duration is missing, unless only Redis was killed.
         """
         if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
             raise Error(
@@ -65,8 +65,8 @@ class Fault(dict[Key, Any]):
     def end(self) -> list["Lasting"]:
         """Heal the fault on all of its targets.
 
-        Return an entry for each target on which the fault had already ended. Raises `Error` if a
-        host is unreachable or fails to heal the fault.
+        Return a list of dictionaries describing any targets where the fault had already expired or
+        been healed. Raises `Error` if a host is unreachable or fails to heal the fault.
         """
         if not self._parts:
             return []
@@ -92,8 +92,8 @@ def lasting(
 ) -> Callable[Concatenate[Any, P], Fault]:
     """Make a command return a `Fault` to Python callers.
 
-    If the fault cannot be injected into one target, it is healed on all the others. The command
-    raises `Error` if the new fault would replace one that a `with` block is still using.
+    If injection fails on any target, the fault is rolled back on the other targets. The command
+    raises `Error` rather than replace a fault that a `with` block is still using.
     """
 
     @wraps(method)

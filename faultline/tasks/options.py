@@ -12,11 +12,11 @@ from provision.reporting.exit_codes import UsageError
 
 @dataclass(frozen=True)
 class Value:
-    """Describes the type of an option's value.
+    """The type of an option's value.
 
     ``name`` is the placeholder shown in help, and defaults to the option's name. If ``several`` is
-    true, Python callers can pass a list. A nested pair or list is converted to a string, using
-    ``joint`` as the separator.
+    true, Python callers can pass a list. If an item in that list is itself a sequence, its elements
+    are joined into a string with ``joint`` as the separator.
     """
 
     name: str = ""

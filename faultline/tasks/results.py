@@ -88,8 +88,8 @@ class ResultCommands(Commands):
     ) -> "Result[Counts]":
         """Show the exact counts of specific words.
 
-        This also works for words that are not in the published sorted set. Jobs that use the
-        `letters` tokenizer store their words in lowercase.
+        You can look up any word, however rare. If the job uses the `letters` tokenizer, its words
+        are stored in lowercase.
 
         Example: fab count --words 'the of'
         """
@@ -114,8 +114,8 @@ class ResultCommands(Commands):
     ) -> "Result[Windows]":
         """Show the most frequent words in each window of a stream.
 
-        A file belongs to the window in which it was scheduled. It is considered late if it was
-        counted more than a second after that window closed.
+        Files are assigned to windows by their scheduled send time. A file is considered late if it
+        was counted more than a second after its window closed.
 
         Example: fab windows --job clicks
         """
@@ -130,7 +130,9 @@ class ResultCommands(Commands):
         job: Job = None,
         limit: Annotated[Number, "Number of differences to show (default: 10)."] = None,
         without: Annotated[
-            Hosts, "Skip these permanently lost hosts. The remaining hosts recount their files."
+            Hosts,
+            "Hosts to skip because they are permanently lost. Their files are recounted by the"
+            " remaining hosts.",
         ] = None,
     ) -> "Result[Verdict]":
         """Recount the input and compare the result with every replica.
@@ -230,7 +232,8 @@ class ResultCommands(Commands):
     ) -> "Result[Recorded]":
         """Check a history and save it as a run, along with its faults.
 
-        The exit code does not depend on the verdict. Use `fab check` if you need one that does.
+        This command succeeds even if the history is invalid. To get an exit code that reflects the
+        verdict, run `fab check` afterwards.
 
         Example: fab record-history kv.jsonl
         """

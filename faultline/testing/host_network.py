@@ -67,10 +67,10 @@ def _python_sockets(namespace: Path) -> Iterator[None]:
 
 
 def _start_inside(self: threading.Thread) -> None:
-    """Start a thread that creates its sockets in the same network namespace as this one.
+    """Start a thread that creates its sockets in the calling thread's network namespace.
 
-    When running as root, a new thread inherits the namespace automatically. This function gives
-    other users the same behavior.
+    New threads only inherit the namespace automatically when faultline runs as root. This function
+    emulates that behavior for unprivileged users.
     """
     if namespace := _thread.namespace:
         run = self.run
@@ -111,11 +111,11 @@ def _init_inside(
 
 @contextmanager
 def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
-    """Stop Python sockets created outside the cluster from connecting to its hosts.
+    """Block Python code outside the cluster from connecting to the hosts' addresses.
 
-    Outside the cluster, traffic to a host's address would be routed off this machine. ``reasons``
-    maps each blocked address to the error message to raise. The message is also passed to the
-    ``tell`` callback, because clients often swallow exceptions.
+    Such connections would leave this machine instead of reaching a host. ``reasons`` maps each
+    blocked address to an error message. Because clients often swallow exceptions, the message is
+    also passed to the ``tell`` callback.
     """
     home = os.stat("/proc/self/ns/net").st_ino
     if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
@@ -138,8 +138,7 @@ def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> 
 def _network(connection: socket.socket) -> int | None:
     """Return the inode of a socket's network namespace.
 
-    Return None if the namespace belongs to another user. For example, the machine's main namespace
-    belongs to root.
+    Return None if the namespace belongs to another user, such as root.
     """
     try:
         namespace = ioctl(connection, SIOCGSKNS)

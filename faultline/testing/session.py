@@ -50,7 +50,7 @@ class SessionCluster:
 
     @contextmanager
     def test(self) -> Iterator[CoreCluster]:
-        """Heal all faults and restart user programs, then collect verdicts while the test runs."""
+        """Reset the cluster before a test, and collect verdicts while the test runs."""
         self._began = wall_clock()
         self._verdicts, self._environment = [], cluster_environment(self.cluster)
         with plain_errors():
@@ -75,10 +75,7 @@ class SessionCluster:
         return exit_lines(self._past()["exits"], self._seconds)
 
     def _past(self) -> dict[str, Any]:
-        """Fetch the faults and program exits that have occurred since the test started.
-
-        Any errors from fetching them are returned too.
-        """
+        """Return the faults and program exits since the test started, plus any lookup errors."""
         last = wall_clock() - self._began + MARGIN_SECONDS
         past = self.cluster.run("faults", "--last", f"{last:.3f}", codes=(0, 1, 2))
         return {
@@ -93,10 +90,9 @@ class SessionCluster:
         return f"{at - self._began:.3f} s"
 
     def _keep(self, record: logging.LogRecord) -> bool:
-        """Save any verdicts in a log record for the test report.
+        """Filter verdicts out of the log, and save them for the test report instead.
 
-        This is a logging filter. It drops records that contain a verdict, so that no verdict is
-        shown twice.
+        This prevents pytest from showing the same verdict twice.
         """
         verdicts = [one for one in record.args or () if isinstance(one, Verdict)]
         self._verdicts += verdicts
@@ -187,7 +183,7 @@ def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
 
 
 def _exists(cluster: CoreCluster, inventory: Inventory) -> bool:
-    """Return True if any host is running or still has data on disk, such as after a reboot."""
+    """Return True if any host is running or still has data on disk."""
     folder = Path(inventory.cluster_folder(inventory.hosts[0]))
     if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
         folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")

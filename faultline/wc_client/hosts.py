@@ -46,7 +46,8 @@ class HostError(ConnectorError):
 class JobHosts(Hosts):
     """Connections to a cluster's hosts, with methods for running `python -m wc` commands.
 
-    Raises UsageError if word counting is disabled, unless `may_only_run` is set.
+    Raises UsageError if word counting is disabled in the inventory. Set `may_only_run` to skip this
+    check.
     """
 
     def __init__(self, inventory: Inventory, *, may_only_run: bool = False) -> None:
@@ -100,7 +101,7 @@ class JobHosts(Hosts):
     def on_all(
         self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None
     ) -> dict[str, T | HostError]:
-        """Call `work(host)` for each host (all by default), and return the results by name.
+        """Call `work(host)` for each host (all by default), and return the results by host name.
 
         If a call raises ConnectorError, that host's result is a HostError. Any other exception
         propagates.
@@ -127,12 +128,15 @@ class JobHosts(Hosts):
         return results
 
     def origins(self, spec: JobSpec) -> list[Host]:
-        """Return the hosts that queue a job's splits and are still in the inventory."""
+        """Return the hosts that queue a job's splits, skipping any no longer in the inventory."""
         by_name = {host.name: host for host in self.inventory.hosts}
         return [by_name[name] for name in spec.origins if name in by_name]
 
     def first(self, work: Callable[[Host], T], hosts: Iterable[Host] | None = None) -> T:
-        """Try `work` on each host until it succeeds. If all fail, raise the first HostError."""
+        """Call `work` on each host in turn, and return the first successful result.
+
+        If every call fails, raise the first HostError.
+        """
         failed: HostError | None = None
         for host in self.inventory.hosts if hosts is None else hosts:
             try:

@@ -95,7 +95,10 @@ def _started(
 
 
 def _end(server: socket.socket) -> tuple[int, str]:
-    """Wait for a command to finish. Return its exit code and, if it was killed, a message."""
+    """Wait for a command to finish, and return its exit code and an error message.
+
+    The message is empty unless the command was killed.
+    """
     with suppress(ConnectionError):
         if code := server.recv(1):
             return code[0], ""

@@ -1,8 +1,8 @@
 """`python -m provision.agent FOLDER`: read one request from standard input and print the reply.
 
-A request that returns an iterator gets one reply per item. On error, the agent exits with 1 and
-also writes the message to standard error, where the `provision` and `destroy` shell scripts expect
-it.
+If the result is an iterator, each item is printed as a separate reply. If the request fails, the
+agent exits with code 1. It also writes the error to standard error for the shell scripts that
+provision and destroy hosts.
 """
 
 import json

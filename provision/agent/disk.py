@@ -33,9 +33,9 @@ run = partial(commands.run, limited=False, close_fds=False)
 
 
 class ManageDisk(Request[None]):
-    """A request to call a method of `Disk` on the host.
+    """A request to call a `Disk` method on the host.
 
-    `size` is the disk size in bytes, and is passed to the `make` and `move` methods.
+    `size` is the disk size in bytes, and is passed to `Disk.make` and `Disk.move`.
     """
 
     step: Literal["check", "make", "mount", "move", "remove"]

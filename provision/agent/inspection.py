@@ -23,7 +23,7 @@ class Inspection(TypedDict):
 
 
 class Inspect(Request[Inspection]):
-    """Report the host's programs, its faults, and any listeners on `address` and `ports`.
+    """Report the host's programs and faults, and any processes listening on the given ports.
 
     See `AwaitReady` for the format of `checks`.
     """

@@ -16,8 +16,8 @@ LISTENING = "0A"
 def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
     """Return the address, process and working directory of each listener on a port.
 
-    A process that is exiting can still hold its socket after it has lost its working directory. In
-    that case, this function waits for the process to finish exiting.
+    An exiting process may still hold its socket when its working directory can no longer be read.
+    In that case, this function waits for the process to exit.
     """
     deadline = time.monotonic() + ENDING_SECONDS
     while True:

@@ -44,7 +44,10 @@ def describe(error: str) -> str:
 
 
 def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int]:
-    """Connect to the targets, and return 0 or an errno for each one that responds in time."""
+    """Try to connect to each target, and map it to 0 on success or an errno on failure.
+
+    Targets that do not respond in time are omitted.
+    """
     codes: dict[str, int] = {}
     waiting = selectors.DefaultSelector()
     cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}

@@ -37,7 +37,7 @@ ErrorKind = Literal["failed", "not_provisioned", "outdated", "crashed"]
 
 
 class RequestError(Exception):
-    """Raised when the agent cannot carry out a request for a known reason.
+    """Raised when a request fails in an expected way.
 
     The reply tells the controller which kind of error occurred. All other exceptions are reported
     with the generic kind "failed".

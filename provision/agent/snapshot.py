@@ -156,7 +156,7 @@ class Observer:
             return {"reachable": False, "error": str(error), "job": None}
 
     def _ask_fork_server(self, config: Path) -> bytes:
-        """Fetch the host's state from the fork server, or return b"" if the server is down."""
+        """Fetch the host's state from the fork server. Return empty bytes if the server is down."""
         from wc.cli import fork_client
 
         if not hasattr(fork_client, "begin"):  # an older version
@@ -200,7 +200,7 @@ class Observer:
         return sorted((self._folder / "log").glob("*.log"))
 
     def _log(self) -> list[str]:
-        """Return up to LOG_LINES lines that have been logged since the last call."""
+        """Return the new log lines since the last call, up to a maximum of LOG_LINES."""
         lines: list[str] = []
         for path in self._logs():
             with suppress(FileNotFoundError), path.open("rb") as log:  # it is being rotated

@@ -11,8 +11,8 @@ from provision.agent.protocol import RequestError
 def ids(user: str) -> tuple[int, int]:
     """Return a user's UID and GID.
 
-    The name "root" refers to the user running the agent, who may be an ordinary user if the cluster
-    runs without root.
+    As a special case, "root" means the user running the agent. In a rootless cluster, this may be
+    an ordinary user.
     """
     if user == "root":
         return os.getuid(), os.getgid()

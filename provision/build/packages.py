@@ -46,7 +46,7 @@ def _wheels(requirements: list[str], platform: Platform) -> list[Path]:
 
 
 def _missing(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:
-    """Yield the requirements that the host needs but pip did not download.
+    """Yield any requirements that the host needs but that pip did not download.
 
     pip can miss dependencies because it evaluates environment markers for the controller rather
     than for the host.

@@ -183,8 +183,8 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
         )
         if done.returncode != 0:
             raise WheelError(
-                f"Cannot download the wheels for Python {version} on {machine}. They only need to "
-                f"be downloaded once, and are then cached in {folder.parent}. "
+                f"Cannot download the wheels for Python {version} on {machine}. Access to a "
+                f"package index is required until they are cached in {folder.parent}. "
                 f"pip reported: {done.stderr.strip()[-600:]}"
             )
         try:

@@ -1,4 +1,4 @@
-"""Coordinate the client processes of a `with` block, and save their history as a run."""
+"""Coordinate the processes started by `cluster.clients()`, and save their history as a run."""
 
 from __future__ import annotations
 
@@ -117,12 +117,12 @@ def clients(
     if idle := [name for name in places if name not in recorded]:
         raise Error(
             f"No operations were recorded by {', '.join(idle)}."
-            " Use hosts= to choose which hosts run clients."
+            " Use the `hosts` argument to choose which hosts run clients."
         )
 
 
 def _enter(inventory: Inventory, name: str) -> list[str]:
-    """Return the prefix that makes a command run on the named host.
+    """Return the command prefix for running a program on the given host.
 
     Raises `Error` if the host is unavailable.
     """
@@ -234,6 +234,6 @@ def _keep(
 
 
 def _name(function: object) -> str:
-    """Return the name of the current test, or the function's name outside pytest."""
+    """Return the current pytest test's name, falling back to the client function's name."""
     test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
     return (test[1] if test else str(getattr(function, "__name__", "clients")).strip("<>"))[:60]

@@ -46,9 +46,9 @@ class Host:
 class Shared:
     """Settings shared by all clients in a `cluster.clients()` block.
 
-    ``work`` is a pickle of the client function and the `no_answer` exception types. ``path`` is the
-    controller's `sys.path`. ``modules`` gives the file of each module that the controller has
-    imported.
+    - ``work``: the client function and the `no_answer` exception types, pickled together.
+    - ``path``: the controller's `sys.path`.
+    - ``modules``: the file path of each module that the controller has imported.
     """
 
     work: bytes
@@ -77,8 +77,8 @@ class ClientHistory(History):
     def values(self) -> Iterator[str]:
         """Yield unique values ("h1-0", "h1-1", ...) until the `clients()` block exits.
 
-        Iteration starts once every client has reached its loop. At the end, it waits until every
-        client has left its loop, so the code that follows can safely perform final reads.
+        The clients wait for each other before the first value and after the last, so it is safe to
+        perform final reads after the loop.
         """
         self._reached(AT_LOOP)
         self._stages[GO].wait()
@@ -126,7 +126,10 @@ class _ControllerModuleFinder:
 
 
 def main() -> None:
-    """Run the client described on stdin. If it fails, print the traceback and exit with code 1."""
+    """Read a client's settings from stdin and run the client.
+
+    If it fails, print the traceback and exit with code 1.
+    """
     faulthandler.enable()
     # The whole process group gets this signal, which does nothing by default.
     faulthandler.register(signal.SIGURG, all_threads=False)

@@ -15,7 +15,7 @@ from provision.agent.records.records import Record
 
 
 class LimitCpu(Fault):
-    """Limit a cgroup to `percent` of one core. The limit survives program restarts."""
+    """Limit a cgroup to a percentage of one core. The limit survives program restarts."""
 
     inherits: ClassVar[bool] = True
 

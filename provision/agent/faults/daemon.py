@@ -16,7 +16,7 @@ from cgroups.processes import Process
 
 
 def start(main: Callable[[], None], keep: int | None = None) -> Process:
-    """Fork a daemon that calls `main`. The only file descriptor that it inherits is `keep`."""
+    """Fork a daemon that calls `main`. It inherits only the file descriptor given as `keep`."""
     reading, writing = os.pipe()
     if (child := os.fork()) == 0:
         try:

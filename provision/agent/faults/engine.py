@@ -26,8 +26,8 @@ class ActiveFault(TypedDict):
     """A fault that has not been healed yet.
 
     - `stale`: True if the fault is past its deadline or its timer has died.
-    - `keeps_down`: the program that the fault keeps down, "*" for all programs, or "" for none.
-    - `ports`: the ports that a partition is restricted to, if any.
+    - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
+    - `ports`: the affected ports, if the fault is a partition limited to specific ports.
     """
 
     id: str
@@ -46,11 +46,11 @@ class Ending(TypedDict):
 
 
 class StartFault(Request[Any]):
-    """Inject a fault for `seconds`, and return the result of its `prepare` method.
+    """Inject a fault for the given duration, and return the result of its `prepare` method.
 
-    The new fault replaces any active fault of the same `kind` on the same `target`. If `every` is
-    set, the fault is repeated at that interval. If `seconds` is 0, the fault is injected once and
-    is never recorded as active or healed.
+    The new fault replaces any active fault of the same kind on the same target. If `every` is set,
+    the fault is repeated at that interval. If `seconds` is 0, the fault is a one-off event that
+    needs no healing.
     """
 
     # Timers and commands from an older version would not understand the record.

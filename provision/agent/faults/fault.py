@@ -31,5 +31,5 @@ class Fault(Message):
         """Undo the fault. This must be safe to call twice, or after a partial injection."""
 
     def is_over(self, folder: str, record: Record) -> bool:
-        """Return True if the fault is no longer in effect even though it was not healed."""
+        """Return True if the fault has stopped having an effect without `heal` being called."""
         return False

@@ -111,10 +111,10 @@ def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: in
 
 
 def start(seconds: float, delay: float, jitter: float) -> list[int]:
-    """Create a queue and start a daemon that delays its packets.
+    """Create a packet queue and start a daemon that delays the packets in it.
 
-    The daemon runs for `seconds`, or until `stop` is called. Return the queue number, followed by
-    the daemon's PID and start time.
+    The daemon runs for the given number of seconds, or until `stop` is called. Return the queue
+    number and the daemon's PID and start time.
     """
     try:
         queue = PacketQueue()

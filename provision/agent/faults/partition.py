@@ -1,4 +1,4 @@
-"""This host's part of a network partition."""
+"""Apply a network partition on this host."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -23,11 +23,11 @@ class Hold(TypedDict):
 
 
 class Partition(Fault):
-    """A fault that drops or slows down packets.
+    """A fault that drops or slows down network traffic.
 
-    Firewall rules drop the packets. To slow them down instead, set `queue` to use tc or `hold` to
-    use NFQUEUE. If the rules only apply to certain ports, `ports` lists them so that `fab heal` can
-    test those ports.
+    By default, firewall rules drop the packets. To slow traffic down instead, set either `queue`
+    (for tc) or `hold` (for NFQUEUE). If the fault only affects certain ports, `ports` tells `fab
+    heal` which ones to test.
     """
 
     cluster: str

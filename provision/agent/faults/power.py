@@ -63,7 +63,9 @@ class FinishPowerCut(Request[Losses]):
         with Disk(folder).lock():
             _cut_if_due(folder)
             if not Path(folder, DONE).exists():
-                raise OSError("The power cut failed, and nothing was lost. Try again.")
+                raise OSError(
+                    "Could not simulate the power cut. The data is intact, so you can try again."
+                )
             killed, shortened = json.loads(Path(folder, DONE).read_text())
         return Losses(killed=killed, shortened=shortened)
 
@@ -150,8 +152,8 @@ def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
                 run("cp", "--sparse=always", disk.image, disk.copy)
             except OSError as error:
                 raise OSError(
-                    "The power cut failed, and no data was lost. Make sure that there is room for"
-                    f" a copy of the disk image. The error was: {error}"
+                    "Could not copy the disk image to simulate the power cut. The data is intact."
+                    f" Make sure that there is enough free space. The error was: {error}"
                 ) from None
         disk.take_copy()
         disk.mount()

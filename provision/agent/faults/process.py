@@ -15,14 +15,17 @@ from provision.agent.records.records import Record
 
 
 def identify(folder: str, program: str) -> list[int]:
-    """Return the ID and start time of a program's main process. Raises OSError if it is down."""
+    """Return the PID and start time of a program's main process.
+
+    Raises OSError if the program is not running.
+    """
     if not (main := supervisord.main_process(folder, program)).is_alive:
         raise OSError(f"{program} is not running. Run `fab status` to see why.")
     return [main.pid, main.start]
 
 
 def target(record: Record) -> Process:
-    """Return the process that `identify` found. Raises OSError if it has exited since."""
+    """Return the process that a fault targets. Raises OSError if the process has exited."""
     if not (main := processes.find(*record.before)).is_alive:
         raise OSError(f"Process {main.pid} exited before it could be signalled. Try again.")
     return main
@@ -83,7 +86,7 @@ class Stop(Fault):
         lifecycle.start(folder, [self.program], ending=[record.id])
 
     def is_over(self, folder: str, record: Record) -> bool:
-        """Return True if something else, such as supervisorctl, has started the program."""
+        """Return True if the program was restarted externally, for example with supervisorctl."""
         with suppress(OSError):
             return supervisord.info(folder, self.program)["statename"] in ("STARTING", "RUNNING")
         return False

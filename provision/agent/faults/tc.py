@@ -32,8 +32,8 @@ def add(queue: Queue) -> None:
         raise OSError(f"No network device has the address {queue['address']}.")
     if _root_handles(device) - {"0:"}:  # never replace another program's or fault's queue
         raise OSError(
-            f"{device} is already being shaped, and a host can have only one --rate or --delay at a"
-            " time. Run `fab heal` first."
+            f"Traffic shaping is already active on {device}. A host supports only one --rate or"
+            " --delay at a time, so run `fab heal` first."
         )
     try:
         _tc(f"qdisc add dev {device} root handle {handle} htb")

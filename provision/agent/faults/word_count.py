@@ -16,8 +16,8 @@ from provision.agent.records.records import Record
 class ArmCrashPoint(Fault):
     """Write a file that tells a worker to crash at a specific point in its code.
 
-    See wc/worker/crash_points.py. The file is written as `user`, the worker's account, so that root
-    cannot be tricked into following a symlink.
+    The file is written as the worker user, so that root cannot be tricked into following a symlink.
+    The crash points are defined in wc/worker/crash_points.py.
     """
 
     worker: str

@@ -87,7 +87,7 @@ def _set_names(name: str, hosts: dict[str, str]) -> None:
 
 
 def _real_user() -> tuple[int, int] | None:
-    """Return the UID and GID of the real user behind root in this user namespace.
+    """Return the real UID and GID that root is mapped to in this user namespace.
 
     Return None unless the namespace maps exactly one user.
     """
@@ -137,7 +137,7 @@ def _mount_over(path: str, text: str) -> None:
 
 @contextmanager
 def _warn_on_failure(consequence: str) -> Iterator[None]:
-    """Turn an OSError in the block into a warning that explains the `consequence`."""
+    """Catch an OSError and print a warning instead. `consequence` describes the impact."""
     try:
         yield
     except OSError as error:

@@ -1,9 +1,8 @@
 """Start and stop programs. This is the only module that decides whether a program should run.
 
-A program should be running unless an active fault (`stop`, `kill --for` or a power cut) keeps it
-down. If there are several such faults, it stays down until all of them are healed. `restart` and
-`provision` clear a program's faults when they start it, so the records always match what is
-running.
+A program should be running unless it was stopped by a fault (`stop`, `kill --for` or a power cut).
+If several faults apply, it stays stopped until all of them are healed. When `fab restart` or `fab
+provision` starts a program, these faults are cleared so that the fault records stay accurate.
 """
 
 import os
@@ -26,9 +25,9 @@ ALL_PROGRAMS = "*"
 
 
 def kept_down_by(record: Record) -> str:
-    """Return the name of the program that a fault prevents from running.
+    """Return the name of the program that must stay stopped while a fault is active.
 
-    Return ALL_PROGRAMS for a power cut, or "" if the fault does not keep any program down.
+    Return ALL_PROGRAMS for a power cut, or "" if there is no such program.
     """
     if record.fault == "power-cut":
         return ALL_PROGRAMS
@@ -36,7 +35,7 @@ def kept_down_by(record: Record) -> str:
 
 
 def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> None:
-    """Start the given programs, except any that an active fault keeps down.
+    """Start the given programs, skipping any that are stopped because of an active fault.
 
     `ending` lists the IDs of faults to ignore because they are being healed.
     """
@@ -57,7 +56,7 @@ def await_start(folder: str, name: str) -> None:
 
 
 def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
-    """Stop programs and wait for them to exit. With `kill`, they get no chance to clean up."""
+    """Stop programs and wait for them to exit. If `kill` is set, use SIGKILL."""
     for name in names:
         # If we killed it now, supervisord would restart it. Pause it so that it cannot handle
         # SIGTERM.
@@ -93,7 +92,7 @@ def await_stop(folder: str, name: str, *, kill: bool) -> None:
 class StartPrograms(Request[None]):
     """Start programs, clearing any faults that prevent them from running.
 
-    Then wait for the programs listed in `awaited` to come up.
+    The request completes once the programs listed in `awaited` are up.
     """
 
     names: Sequence[str]

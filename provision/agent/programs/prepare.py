@@ -90,8 +90,8 @@ def _version(member: tarfile.TarInfo) -> list[int]:
 def _is_as_shipped(path: str) -> bool:
     """Return True if a file has not been modified since it was unpacked.
 
-    Unpacking sets a file's mtime to a checksum of its contents, so the two match until the file is
-    modified.
+    When a file is unpacked, a checksum of its contents is stored as its mtime. If the mtime no
+    longer matches the checksum, the file has been modified.
     """
     if os.path.islink(path) or not os.path.isfile(path):
         return False

@@ -48,8 +48,8 @@ def is_reaper(pid: int) -> bool:
 def main_process(pid: int) -> Process:
     """Return a program's main process, given the PID that supervisord reports.
 
-    If the PID belongs to the wrapper in reaper.py, the main process is the wrapper's first child.
-    Otherwise, it is the process with that PID.
+    If the program runs under reaper.py, supervisord reports the reaper's PID, so this returns the
+    reaper's first child.
     """
     members = descendants(pid) if is_reaper(pid) else []
     return members[0] if members else processes.look(pid)
@@ -67,7 +67,7 @@ def of(main: Process, *, with_children: bool = False) -> ProcessTree:
 
 
 def kill_program(main: Process, *, with_children: bool = False) -> None:
-    """Kill a program's processes, and wait until supervisord can see that it has exited."""
+    """Kill a program's processes, and wait until the exit is visible to supervisord."""
     tree = of(main, with_children=with_children)
     if not tree.with_top:
         tree.top.send(KILL_PROGRAM)

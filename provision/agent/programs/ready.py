@@ -78,9 +78,9 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
 
 
 def _examine(folder: str, name: str, check: str) -> NotReady:
-    """Return a `NotReady` that explains why a program is not ready.
+    """Check whether a program is ready, and return the result as a `NotReady` record.
 
-    If the program is ready, the explanation is an empty string.
+    The record's reason is empty if the program is ready.
     """
     try:
         info = supervisord.info(folder, name)
@@ -134,9 +134,10 @@ def _check(data: str, name: str, where: str) -> str:
 
 
 def _run_reason(data: str, name: str) -> str:
-    """Run a program's readiness script, and return why it failed, or "" on success.
+    """Run a program's readiness script. Return the reason for failure, or "" on success.
 
-    The script drops privileges itself. Any processes that it leaves behind are killed.
+    The script is responsible for dropping root privileges. Any processes that it leaves behind are
+    killed.
     """
     import subprocess  # noqa: PLC0415 - slow
     import tempfile  # noqa: PLC0415

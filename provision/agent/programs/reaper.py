@@ -34,7 +34,10 @@ PR_SET_CHILD_SUBREAPER = 36
 PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
 REQUESTS = {signal.SIGTERM, KILL_PROGRAM}
 AWAITED = {signal.SIGCHLD, *REQUESTS, *PASSED}
-FOREGROUND = "Programs must stay in the foreground, so avoid daemon mode and `&` without `wait`."
+FOREGROUND = (
+    "Programs must stay in the foreground. Turn off daemon mode, and end any script that uses `&`"
+    " with `wait`."
+)
 
 
 class Reaper:
@@ -62,9 +65,8 @@ class Reaper:
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
 
-        Where cgroups are emulated with signals, a process is only discovered if its parent is
-        already in the group. This process becomes the parent of the program's orphans, so it must
-        be in the group too.
+        An emulated cgroup only tracks a process if its parent is already a member. The reaper
+        adopts the program's orphans, so it must be a member for them to be tracked.
         """
         with suppress(GroupError, OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
@@ -99,7 +101,7 @@ class Reaper:
             os._exit(127)
 
     def _await_end(self) -> int | None:
-        """Wait for a signal that asks to stop or kill the program, and return the signal.
+        """Wait for a stop or kill request, and return the signal that was received.
 
         Return None if the program's main process exits first.
         """
@@ -142,7 +144,7 @@ class Reaper:
         self._record(text)
 
     def _kill(self) -> None:
-        """Kill all remaining processes, so that none is still around when the program restarts."""
+        """Kill all remaining processes so that the program can restart cleanly."""
         while self._reap():
             try:
                 self._tree.kill()
@@ -175,7 +177,7 @@ def _signal_name(number: int) -> str:
 
 
 def _exit_with(code: int) -> NoReturn:
-    """Exit with status `code`, or kill this process with signal `-code` if `code` < 0."""
+    """Exit with the given status. If it is negative, die from the corresponding signal instead."""
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         with suppress(OSError):  # SIGKILL has no handler

@@ -25,7 +25,10 @@ RUNNING, STOPPED = {"STARTING", "RUNNING", "BACKOFF"}, {"STOPPED", "EXITED", "FA
 
 
 def parse_request(payload: str) -> int | None:
-    """Parse the worker count from a driver's request. Log any other message and return None."""
+    """Return the number of workers that a driver has requested.
+
+    If the payload is not a request, log it and return None.
+    """
     line, _, text = payload.partition("\n")
     sender = _headers(line)
     match = re.fullmatch(r"workers (\d{1,3})", text)
@@ -36,7 +39,7 @@ def parse_request(payload: str) -> int | None:
 
 
 def changes(programs: list[dict[str, Any]], count: int) -> tuple[list[str], list[str]]:
-    """Return the extra workers to start and to stop, so that `count` workers run in total."""
+    """Work out which extra workers to start and which to stop to reach a total of `count`."""
     states = {one["name"]: one["statename"] for one in programs if one["group"] == EXTRA_WORKERS}
     # Extra workers are numbered after the permanent ones, so any `count` is safe.
     needed = {name for name in states if int(name.removeprefix("worker-")) < count}

@@ -16,7 +16,7 @@ ALREADY_STARTED, NOT_RUNNING = 60, 70
 
 
 def programs(folder: str) -> list[dict[str, Any]]:
-    """Return each program's "name", "group", "statename", "pid", "start", "stop" and so on."""
+    """Return supervisord's information about each program, such as its name, state and PID."""
     return _call(folder, "getAllProcessInfo")
 
 
@@ -39,7 +39,7 @@ def full_name(program: dict[str, Any]) -> str:
 
 
 def main_process(folder: str, name: str) -> Process:
-    """Return a program's main process. Its `is_alive` is False if the program is not running."""
+    """Return a program's main process. Check `is_alive` to see whether it is running."""
     return process_tree.main_process(info(folder, name)["pid"])
 
 
@@ -49,7 +49,7 @@ def start(folder: str, program: dict[str, Any]) -> None:
 
 
 def stop(folder: str, program: dict[str, Any]) -> bool:
-    """Send SIGTERM to a program and disable its restarts, without waiting for it to exit.
+    """Ask supervisord to stop a program with SIGTERM, without waiting for it to exit.
 
     Return False if the program was not running.
     """

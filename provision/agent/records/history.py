@@ -1,7 +1,7 @@
 """A log of the faults on this host, used to draw run timelines.
 
-The log is `<data>/run/faults.history`, which only root can read. Each fault is logged before it is
-injected, once it has taken effect, and when it is healed. The file is not synced to disk, and write
+The log is `<data>/run/faults.history`, which only root can read. A fault is logged at three points:
+before injection, after injection and after healing. The file is not synced to disk, and write
 errors are ignored. Unexpected program exits are logged to `exits.history` in the same directory
 (see reaper.py).
 """

@@ -28,8 +28,9 @@ class Record(NamedTuple):
     """The stored record of an active fault.
 
     - `fault`: the kind of fault.
-    - `started` and `deadline`: wall-clock times, for display.
-    - `until`: the deadline that is enforced, in seconds since the boot identified by `boot`.
+    - `started` and `deadline`: wall-clock times, used only for display.
+    - `until`: when the fault expires, in seconds since boot.
+    - `boot`: the kernel's boot ID, used to detect a reboot.
     - `before`: the state that was saved before the fault was injected.
     - `effect`: the encoded `Fault`, which is used for healing.
     """
@@ -47,7 +48,7 @@ class Record(NamedTuple):
 
     @property
     def seconds_left(self) -> float:
-        """The seconds until the deadline, or 0 if it has passed or the machine has rebooted."""
+        """The number of seconds until the fault expires, or 0 after expiry or a reboot."""
         return max(0.0, self.until - since_boot()) if self.boot == boot_id() else 0.0
 
 
@@ -93,7 +94,7 @@ class Records:
         return (self.folder / f"{fault}.json").exists()
 
     def note(self, record: Record, **fields: Any) -> None:
-        """Add a line about a fault to the history."""
+        """Append an entry to the fault history log."""
         names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
         history.add(self.folder, names | {"began": record.started, "ended": None} | fields)
 
