@@ -222,9 +222,10 @@ def install() -> None:
 
 
 def run() -> None:
-    """Run the `faultline` program, which provides the `fab` commands from any directory.
+    """Run the `faultline` program, which makes the `fab` commands available in any directory.
 
-    In a source checkout, messages call the program `fab` unless the user ran it as `faultline`.
+    In a source checkout, messages refer to the program as `fab` unless the user ran it as
+    `faultline`.
     """
     is_installed = not IN_CHECKOUT or os.path.basename(sys.argv[0]) == "faultline"
     name = "faultline" if is_installed else "fab"

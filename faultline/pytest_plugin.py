@@ -88,7 +88,9 @@ def _inventory(request: pytest.FixtureRequest) -> Path | None:
     if marker := request.node.get_closest_marker(INVENTORY):
         if len(marker.args) != 1 or not isinstance(marker.args[0], str | os.PathLike):
             example = f'@pytest.mark.{INVENTORY}("store.toml")'
-            pytest.fail(f"The marker takes exactly one path, as in {example}.", pytrace=False)
+            pytest.fail(
+                f"The {INVENTORY} marker takes exactly one path, as in {example}.", pytrace=False
+            )
         name, folder = marker.args[0], request.path.parent
     else:
         name = config.getini(INVENTORY)

@@ -48,9 +48,9 @@ class Journal:
         return [*ended, *(_unanswered(line, ended=now()) for line in running.values())]
 
     def end_running(self, prefix: str, now: float, error: str) -> None:
-        """Mark the pending operations of a dead process as having an unknown result.
+        """Mark a dead process's pending operations as having an unknown result.
 
-        The process's operations are those whose IDs start with ``prefix``.
+        ``prefix`` identifies the process. All of its operation IDs start with this string.
         """
         for identifier, line in self._read()[1].items():
             if identifier.startswith(prefix):

@@ -145,16 +145,16 @@ def _loads(text: str) -> Any:
 
 
 def _require_known(line: _Line) -> None:
-    """Raise ValueError if the checkers or the timeline would misinterpret the line."""
+    """Raise ValueError if a line has an invalid timestamp, an unknown kind or a missing value."""
     if line.began < EARLIEST:
         raise ValueError(
-            f"'began' must be in seconds since 1970, got {line.began:g}. Add the start time to"
-            " relative timestamps. Chaos runs are already recorded and do not need importing."
+            f"'began' must be in seconds since 1970, got {line.began:g}. If your timestamps are"
+            " relative, add the run's start time to each of them."
         )
     if line.ended >= LATEST:
         units = {1e3: "milliseconds", 1e6: "microseconds", 1e9: "nanoseconds"}
         hints = (
-            f" If it is in {unit}, divide by {factor:,.0f}."
+            f" If your timestamps are in {unit}, divide by {factor:,.0f}."
             for factor, unit in units.items()
             if EARLIEST <= line.ended / factor < LATEST
         )

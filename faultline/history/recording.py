@@ -87,8 +87,9 @@ class History:
     def operation(self, process: str, kind: str, of: str, value: Any = None) -> Iterator[Operation]:
         """Record a `with` block as an operation of any kind.
 
-        If ``value`` is `...`, the block must set the operation's value. Otherwise, the value is
-        copied on entry, so later mutations are ignored unless the block assigns a new value.
+        Pass `...` as ``value`` if the block will set the operation's value. Any other value is
+        copied when the block starts, so mutating it afterwards does not change the history. The
+        block can still assign a new value.
         """
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
         operation, before = Operation(process, kind, of, self.now(), 0.0, OK, value), plain(value)

@@ -18,10 +18,10 @@ from provision.reporting.formats import plural
 def check_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
     """Return None if the operations on a set are consistent, or a verdict otherwise.
 
-    No read may contain more copies of an element than were added. Every element that was
-    acknowledged or observed must appear in the final reads. A read is final if it is a client's
-    last read and it started after the last add finished. Earlier reads may be incomplete, so
-    clients can poll until the set converges.
+    No read may contain more copies of an element than were added. Each client's last read must also
+    contain every acknowledged or observed element, provided that the read started after all `add`
+    operations had finished. Earlier reads may be incomplete, so clients can poll until the set
+    converges.
     """
     adds: dict[str, list[Operation]] = defaultdict(list)
     for add in operations:

@@ -44,7 +44,7 @@ def _text(listing: job_list.Listing) -> Iterator[object]:
     else:
         yield "No jobs yet. Start one with `fab start-job --input '/path/*.txt'`."
     for host, reason in listing.unreachable.items():
-        yield f"{host} is unreachable, so its files are not included: {reason}"
+        yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 
 
 def _table(listing: job_list.Listing) -> object:
@@ -101,9 +101,15 @@ def delete_old(
 def _delete(
     cluster: JobHosts, listing: job_list.Listing, names: list[str], done: str
 ) -> Result[Deleted]:
-    """Delete the named jobs. ``done`` is the verb to report, or an empty string for a dry run."""
+    """Delete the named jobs.
+
+    ``done`` is the verb to use in the output, such as "deleted". If it is empty, this is a dry run.
+    """
     later = job_list.delete(cluster, listing, names) if done and names else {}
     jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
     lines = [f"{done or 'would delete'} {jobs}"]
-    lines += [f"{host} will delete its copy once it recovers: {why}" for host, why in later.items()]
+    lines += [
+        f"The deletion on {host} is postponed until the host recovers: {why}"
+        for host, why in later.items()
+    ]
     return Result(Deleted(deleted=names if done else [], jobs=names, later=later), lines)

@@ -78,14 +78,14 @@ def stream(
             listener.say(line)
         run = try_to_record(cluster, spec, figures, listener, recorded_data=data)
         if run and figures["shed"]:
-            listener.say(f"The files that were shed are listed in {run}/{SHED}.")
+            listener.say(f"The dropped files are listed in {run}/{SHED}.")
     words = found["words"]
     answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
     answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
     shed = (
         ""
         if figures["complete"]
-        else f"Stream {spec.name} is incomplete because some files were shed."
+        else f"Stream {spec.name} is incomplete because some files were dropped."
     )
     return Result(answer, table(words) if top else (), incomplete(spec.name, progress) or shed)
 
@@ -106,7 +106,10 @@ def highest_rate(
 
 
 def _follow(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
-    """Follow a stream. The first Ctrl-C stops sending, and the second raises Interrupted."""
+    """Follow a stream's progress.
+
+    Pressing Ctrl-C once stops the stream from sending files. Pressing it again raises Interrupted.
+    """
 
     def to_the_end() -> Progress:
         with listener.live(partial(view.reporter, cluster, spec)) as report:

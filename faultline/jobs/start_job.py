@@ -62,7 +62,7 @@ class JobResult(Figures, total=False):
 def start_sample(
     inventory: Inventory, request: JobRequest, listener: Listener, *, top: int, wait: bool
 ) -> Result[JobResult]:
-    """Start a sample job, or attach to it if one is already running."""
+    """Start the sample job, or attach to it if it is already running."""
     with JobHosts(inventory) as cluster:
         if not (name := sample.running(cluster)):
             spec = sample.start(cluster, request)
@@ -138,7 +138,7 @@ def final_words(
 
     A crash or power cut can roll Redis back after the job has finished, and the driver takes a
     moment to notice. To avoid returning stale counts, this function retries until the replica's
-    digest matches a final digest reported by a driver.
+    digest matches the job's final digest.
     """
     warned = False
     while True:
@@ -167,7 +167,7 @@ def incomplete(job: str, progress: Progress) -> str:
         dot: why["error"] for o in progress.outcomes.values() for dot, why in o["dead"].items()
     }
     if not errors:
-        return f"Job {job} is incomplete because some files were shed."
+        return f"Job {job} is incomplete because some files were dropped."
     dot, error = min(errors.items())
     splits = plural(len(errors), "split")
     return f"Job {job} is incomplete because {splits} failed. Split {dot}: {error}"
@@ -188,7 +188,7 @@ def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
     later = job_list.delete(cluster, listing, [name])
     listener.say(f"job {name}: deleted, recounting from scratch")
     for host, reason in later.items():
-        listener.say(f"{host} will delete its copy once it recovers: {reason}")
+        listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
 
 
 def _outdated(

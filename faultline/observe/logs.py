@@ -1,4 +1,4 @@
-"""Read a program's log, or an app's output during map and reduce tasks."""
+"""Read a program's log, or the output printed by map and reduce tasks."""
 
 import signal
 from collections.abc import Generator, Iterator, Sequence

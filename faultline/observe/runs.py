@@ -1,4 +1,4 @@
-"""List, delete and draw recorded runs."""
+"""List, delete and plot recorded runs."""
 
 from __future__ import annotations
 
@@ -113,14 +113,14 @@ def timeline(
 def _no_timeline(chaos: Run, folder: RunFolders) -> str:
     """Return a message explaining that a chaos run has no timeline.
 
-    Each job in a chaos run is recorded separately, so the message suggests any of those recordings
-    that still exist.
+    Each job in a chaos run has its own recording. If any of these recordings still exist, the
+    message suggests plotting one instead.
     """
     text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
     names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
     if names:
-        return f"{text} Use --run to draw one of its jobs: {', '.join(names)}."
+        return f"{text} Use --run to plot one of the jobs that it ran: {', '.join(names)}."
     return f"{text} Use --run to choose another run from `fab runs`."
 
 

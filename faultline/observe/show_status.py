@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 def status(
     inventory: Inventory, job: str, listener: Listener, *, every: float | None, everything: bool
 ) -> Result[Status]:
-    """Return the status. If ``every`` is set, refresh it at that interval until Ctrl-C."""
+    """Return the cluster's status.
+
+    If ``every`` is set, keep refreshing the display at that interval until the user presses Ctrl-C.
+    """
     with JobHosts(inventory, may_only_run=not job) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow

@@ -32,12 +32,16 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     if text := missing_text(job.missing):
         report.say(f"The replicas of {job.name} still differ:\n  {text}")
         if job.manual_repair:
-            report.say("Run `fab read-repair` to reconcile them.")
+            report.say("Run `fab read-repair` to reconcile the replicas.")
         else:
             report.say(
-                "They will converge automatically. Run `fab read-repair` to repair them now."
+                "The replicas will converge automatically. Run `fab read-repair` to repair them"
+                " now."
             )
     elif not unknown:
         report.say(f"No replica is missing any splits of {job.name}.")
     if unknown:
-        report.say(f"Could not compare {format_list(unknown)}. Run `fab read-repair --check`.")
+        report.say(
+            f"Could not check {format_list(unknown)} for missing splits. Run"
+            " `fab read-repair --check` to try again."
+        )

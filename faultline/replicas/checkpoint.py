@@ -32,8 +32,8 @@ class Checkpoints(TypedDict):
 def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
     if inventory.redis.durability not in MEANING:
         raise UsageError(
-            f'There are no checkpoints with replication = "{inventory.redis.replication}", because'
-            " a majority of the nodes log every write before it is acknowledged."
+            f'A cluster with replication = "{inventory.redis.replication}" needs no checkpoints.'
+            " Every write is logged on a majority of the nodes before it is acknowledged."
         )
     with JobHosts(inventory) as cluster:
         # There is no timeout, because a large checkpoint can take a long time.

@@ -18,8 +18,7 @@ USER = "reader"
 class Place(TypedDict):
     """Connection details for a host's Redis.
 
-    ``enter`` is a command prefix. A program or shell started with this prefix can reach the Redis
-    server.
+    ``enter`` is the prefix to put before a command so that the command can reach the Redis server.
     """
 
     host: str
@@ -77,10 +76,9 @@ def _enter(inventory: Inventory, host: Host) -> str:
 def explain(place: Place, job: str, shell: str) -> str:
     """Return connection instructions for redis-cli and Python, using ``job`` as the example.
 
-    For a remote host, ``shell`` is the command that opens a root shell there. The password is never
-    printed. Instead, the shell reads it from its file into an environment variable. The examples
-    use the Unix socket, because outside the network namespace the host's IP address would lead to a
-    different machine.
+    For a remote host, ``shell`` is the command that opens a root shell there. The examples load the
+    password from a file, so it is never printed. They connect through the Unix socket, because the
+    host's IP address could belong to a different machine outside the network namespace.
     """
     first = f"    {shell}\n" if shell else ""
     return f"""\

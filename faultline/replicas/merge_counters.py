@@ -1,6 +1,6 @@
 """`fab merge-counters`: merge counts between replicas, directly or through a state file.
 
-The merge itself runs on the hosts. This module transfers the state file to and from them.
+The merge itself runs on the hosts. This module uploads and downloads the state file.
 """
 
 from collections.abc import Iterator, Sequence
@@ -41,7 +41,7 @@ def merge(
             answer = repair_replicas(cluster, name, sources, targets, check=False)
     if job and not answer["jobs"]:
         raise UsageError(
-            f"No reachable replica has a job named {job!r}. Run `fab jobs` to list them."
+            f"No reachable replica has a job named {job!r}. Run `fab jobs` to list all jobs."
         )
     lines = _merge_lines(answer, sources, targets)
     verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
@@ -57,13 +57,18 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
         words = ("export", "--job", _stored_name(cluster, job), "--out", remote.path)
         answer: Transfer = cluster.ask(host, *words, timeout=None)
         if len(content := remote.get()) != answer["bytes"]:
-            reason = f"Received {len(content)} bytes of the state file, expected {answer['bytes']}."
+            reason = (
+                f"Expected a state file of {answer['bytes']} bytes, but received {len(content)}."
+            )
             raise HostError(source, reason)
         user_file.write(path, content)
     jobs = ", ".join(answer["jobs"])
     lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
     if without := answer.get("without_deltas"):
-        lines.append(f"Skipped {format_list(without)}, whose counts cannot be merged.")
+        lines.append(
+            f"Skipped {format_list(without)}, because jobs without per-split counts cannot be"
+            " merged."
+        )
     return Result(answer | {"file": str(path)}, lines)
 
 
@@ -87,7 +92,7 @@ def merge_file(
 def _stored_name(cluster: JobHosts, job: str) -> str:
     """Return the name under which a job is stored.
 
-    It has a numeric suffix if the job reuses the name of a deleted job.
+    The stored name has a numeric suffix if a deleted job had the same name.
     """
     if not job:
         return job
@@ -156,7 +161,7 @@ def _import_file(
 
 
 def _agree(answers: dict[str, Answer]) -> bool:
-    """Return True if all targets are identical and contain everything in the state file."""
+    """Return True if all target replicas are identical and imported the entire state file."""
     states = [answer["digests"] for answer in answers.values()]
     whole = not any(answer["left"] for answer in answers.values())
     return whole and all(state == states[0] for state in states)
@@ -170,5 +175,8 @@ def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
         left = f"{answer['left']:,} could not be merged" if answer["left"] else "none left to merge"
         lines.append(f"{name}: copied {copied} of {jobs} from {path} ({left})")
     if not _agree(answers) and len(answers) > 1:
-        lines.append(f"{format_list(answers)} differ. Run `fab read-repair` to reconcile them.")
+        lines.append(
+            f"The replicas on {format_list(answers)} differ. Run `fab read-repair` to reconcile"
+            " them."
+        )
     return lines

@@ -51,7 +51,10 @@ def read_repair(
     *,
     check: bool,
 ) -> Result[Repair]:
-    """Repair one job, or all if ``job`` is "". Sources and targets default to all replicas."""
+    """Repair one job, or all jobs if ``job`` is empty.
+
+    By default, every replica is both a source and a target.
+    """
     with JobHosts(inventory) as cluster:
         if job:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow to import
@@ -70,8 +73,8 @@ def repair_replicas(
 ) -> Repair:
     """Compare the replicas and copy any missing splits. Raises HostError.
 
-    During a partition, a host can only repair the replicas on its side, so this tries each host in
-    turn until one can reach them all.
+    During a partition, a host can only repair the replicas on its own side. This function therefore
+    tries each host in turn until the repair is complete.
     """
     words = ["repair", "--job", job, *(["--check"] if check else [])]
     for name in sources:
@@ -176,11 +179,11 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     # Hosts running an older version do not report the following fields.
     lines += (f"replica {name}: {why}" for name, why in answer.get("refused", {}).items())
     if lost := answer.get("lost"):
-        lines.append(f"The replicas had lost the counts for {plural(lost, 'split')}.")
+        lines.append(f"The replicas lost the counts for {plural(lost, 'split')}.")
     if uncounted := answer.get("uncounted"):
         lines.append(
-            f"The counts for {plural(uncounted, 'split')} are missing from every reachable replica."
-            " Run `fab status` to see when the job has finished counting."
+            f"No reachable replica has the counts for {plural(uncounted, 'split')} yet."
+            " Run `fab status` to check the job's progress."
         )
     if disputed := answer.get("disputed"):
         lines.append(
@@ -189,8 +192,8 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
         )
     for base in answer.get("disputed_bases", ()):
         lines.append(
-            f"The replicas have different counts for splits from {base['origin']} that were already"
-            " compacted, so there is no way to tell which counts are correct. Restart the job with"
+            f"The replicas disagree about splits from {base['origin']} that were already"
+            " compacted. There is no way to tell which counts are correct, so restart the job with"
             f" `fab start-job --replace --name {base['job']} {format_inputs(base['input'])}`."
         )
     if answer["converged"]:

@@ -49,8 +49,8 @@ def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
 def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
     """Convert a repair record (wc/core/repairs.py) to a timeline event.
 
-    If a host took over another host's splits, the event belongs to the host that took them over.
-    Otherwise, it belongs to the host whose replica was repaired.
+    A repair is shown under the host that was repaired. An adoption is shown under the host that
+    took over the splits.
     """
     row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
     (text,) = repair_texts([row])
@@ -81,7 +81,7 @@ def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
 
 
 def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
-    """Yield events when the replicas converge after more than DIVERGED_SECONDS apart.
+    """Yield an event whenever the replicas converge after differing for over DIVERGED_SECONDS.
 
     ``rows`` maps each host to its measurements. While workers are committing, the replicas' digests
     can match briefly by chance. A match therefore only counts if the digest appears in two

@@ -24,7 +24,7 @@ from provision.user_files.owner import acting_as_owner
 RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
 HISTORY = "history.jsonl"
 NO_RUNS_HINT = (
-    "Runs are recorded by `fab start-job` and `fab record-history`. To draw a job that ran in the "
+    "Runs are recorded by `fab start-job` and `fab record-history`. To plot a job that ran in the "
     "background, run `fab timeline --job NAME`."
 )
 
@@ -63,7 +63,7 @@ class Run:
     def unseen(self) -> list[str]:
         """Warnings that the run is incomplete or that some replicas were not verified.
 
-        They do not cover hosts whose measurements are missing.
+        This list does not include warnings about missing measurements.
         """
         texts = []
         if not self.facts.get("ended", True):
@@ -181,8 +181,8 @@ class RunFolders:
     def prune(self, written: Path | None = None, keep: int = 0) -> None:
         """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
 
-        The run that was just ``written`` and runs with an invalid verdict are always kept. Nothing
-        is deleted if ``keep`` is 0 or while a command is inside `holding`.
+        The newly recorded run (``written``) is always kept, as are runs with an invalid verdict.
+        Nothing is deleted if ``keep`` is 0 or if a command has blocked pruning with `holding`.
         """
         runs = self.all()
         link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"

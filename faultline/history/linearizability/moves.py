@@ -1,8 +1,8 @@
 """The states and transitions of the linearizability search.
 
-The search delays linearizing each step (a read, write or swap) for as long as possible, until the
-step ends. This is just-in-time linearization (Lowe, Testing for Linearizability, 2017). A
-transition, or move, is pruned if another move allows all the same continuations.
+The search puts off linearizing each step (a read, write or swap) until the step ends. This is
+just-in-time linearization (Lowe, Testing for Linearizability, 2017). A transition between states is
+called a move. The search skips a move if another move leaves all the same options open.
 """
 
 from __future__ import annotations
@@ -58,7 +58,8 @@ class Moves:
     def starts(self) -> Iterator[Move]:
         """Yield a starting move for each possible initial value of the register.
 
-        If an initial value makes some step impossible, the move includes that step's end time.
+        If a step could never succeed from that initial value, the move also records when the step
+        ends.
         """
         ends = {value: self._missed(value, ("", 0, 0), -math.inf) for value in self._starts}
         needs = sorted((end, value) for value, end in ends.items() if end is not None)[:2]
@@ -66,7 +67,7 @@ class Moves:
             yield (start, 0, 0), False, next((end for end, value in needs if value != start), None)
 
     def advance(self, place: int, state: State) -> tuple[int, State]:
-        """Skip ahead to the next event at which a step ends and the search must pick a move."""
+        """Skip ahead to the next event at which the search has to make a choice."""
         value, must, can = state
         events = self.running.events
         while place < len(events):
@@ -121,11 +122,11 @@ class Moves:
                     yield Event(ended, True, step, False)
 
     def _changes(self, state: State, event: Event) -> list[tuple[float, int, Step]]:
-        """Return the writes and swaps that are worth linearizing at this event.
+        """Return the updates (writes and swaps) that are worth linearizing at this event.
 
-        An update is worth trying if it ends now, or if a running step expects the value that it
-        writes. If several updates have the same effect, the first to end is chosen, because the
-        others can still be linearized later.
+        An update is worth trying if it ends now, or if it writes a value that a running step
+        expects. If several updates have the same effect, only the one that ends first is returned,
+        because the rest can still be linearized later.
         """
         value, must, can = state
         running, ending = self.running, 1 << event.slot
@@ -146,8 +147,9 @@ class Moves:
     def _hidden(self, can: int, now: float) -> int:
         """Return the steps that can be linearized just before a write at time ``now``.
 
-        All running writes qualify, because their values are overwritten immediately. A read of one
-        of those values also qualifies, unless a later step expects the same value.
+        This includes all other running writes, because their values would be overwritten
+        immediately. It also includes reads of those values, unless a later step needs the same
+        value.
         """
         running = self.running
         hidden = running.expecting.get("", 0)
@@ -158,9 +160,9 @@ class Moves:
         return hidden
 
     def _missed(self, value: str, state: State, now: float) -> float | None:
-        """Check whether it is too late to write ``value`` for a step that expects it.
+        """Look for a step that needs ``value`` but ends before the value can be written.
 
-        Return the end time of that step, or None if there is no such step.
+        Return that step's end time, or None if there is no such step.
         """
         running = self.running
         if not value or value == state[0] or running.making.get(value, 0) & state[2]:

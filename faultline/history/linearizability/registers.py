@@ -71,7 +71,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
 
 
 def _smallest(part: Sequence[Step], checker: Checker) -> Sequence[Step]:
-    """Shrink a non-linearizable set of steps as far as the deadline allows."""
+    """Shrink a non-linearizable set of steps until it is minimal or time runs out."""
 
     def fails(kept: Sequence[Step], fewer: Sequence[Step]) -> bool:
         nonlocal part
@@ -127,10 +127,9 @@ def _invalid(
 def _cause(
     step: Step, steps: Sequence[Step], operations: Sequence[Operation]
 ) -> tuple[str, Operation | None]:
-    """Explain how a step could have observed a value that had not been written.
+    """Explain why a step observed a value that had not been written.
 
-    Return the explanation and the write that is the likely cause. The write is None if there is no
-    likely cause.
+    Return the explanation and the write that probably caused the problem (None if unknown).
     """
     for one in operations:
         if one.result == FAIL and one.began <= step.ended and effect(one)[1] == step.expects:

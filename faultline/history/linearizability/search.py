@@ -33,9 +33,9 @@ class Search:
 
         The subset is a violation no matter how the history's other steps are ordered.
 
-        After one call finds a conflict, later calls are assumed to be attempts to shrink it. A
-        later call gives up and returns [] if its search stalls for longer than the successful
-        search did. TimeoutError and MemoryError propagate from `Walk.run`.
+        Once a violation has been found, further calls only serve to shrink it. To save time, they
+        give up and return [] if they are stuck for longer than the original search was. Raises
+        TimeoutError or MemoryError (see `Walk.run`).
         """
         if not part:
             return []

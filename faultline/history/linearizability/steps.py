@@ -1,4 +1,4 @@
-"""The register model, in which each operation is a step that reads a value, writes one, or both."""
+"""Model each register operation as a step that reads the register, writes to it, or does both."""
 
 from __future__ import annotations
 

@@ -22,13 +22,13 @@ COMPARED = 100
 class Walk:
     """A resumable search for a linearization.
 
-    A step that received no response can take effect at any time after it starts, but only once.
-    Before using up such a step, the search backtracks by up to ``detour`` events to look for an
-    order that works without the step.
+    A step that received no response can take effect at any time after it starts, but only once. The
+    search therefore uses such steps sparingly. It first backtracks by up to ``detour`` events to
+    look for an order that does not need them.
 
     If ``detour`` is None, these steps may take effect repeatedly, which greatly reduces the number
-    of states. In that mode, finding no order still proves a violation, but finding an order proves
-    nothing.
+    of states. In that mode, the search can prove that a history is invalid, but not that it is
+    valid.
     """
 
     def __init__(self, moves: Moves, detour: int | None, deadline: float) -> None:
@@ -85,7 +85,7 @@ class Walk:
                 self.reached = max(self.reached, missed)
 
     def _add(self, place: int, cost: int, state: State) -> None:
-        """Queue a state, unless a known state already allows all the same moves."""
+        """Add a state to the search queue, unless an earlier state makes it redundant."""
         value, must, can = state
         known = self._known.get((place, value, must), ())
         for other in known:

@@ -105,12 +105,11 @@ class Zones:
     def _starts(
         self, part: Sequence[Step], first: Step, changed: float
     ) -> Iterator[tuple[Iterable[Step], Step | None]]:
-        """Yield a (steps, swap) pair for each way in which the history could have begun.
+        """Yield a (steps, swap) pair for each way that the history could have started.
 
-        The swap is the step that replaced the register's initial value, or None. The steps exclude
-        early reads of the initial value, which can simply be linearized first. A read is early if
-        it started before any other kind of step had ended. Without these reads, a later write of
-        the same value does not count as a duplicate.
+        ``swap`` is the swap that replaced the register's initial value, or None. ``steps`` omits
+        any reads of the initial value that started early enough to be linearized first. Omitting
+        them lets a client write that value later without it counting as a duplicate.
         """
         early = {s.expects for s in timed(part, self._deadline) if s.began <= first.ended}
         early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
@@ -126,8 +125,8 @@ class Zones:
     ) -> Iterator[_Zone]:
         """Group the steps in ``part`` into chains, and yield each chain's zone (time bounds).
 
-        Each value that the register must have held is added to ``proofs``, mapped to a step in
-        ``part`` that proves it. Raises _Conflict if a chain is inconsistent.
+        This also fills in ``proofs``, which maps each value to a step proving that the register
+        held it. Raises _Conflict if a chain is inconsistent.
         """
         reads: dict[str, list[Step]] = defaultdict(list)
         for step in timed(part, self._deadline):
@@ -158,8 +157,8 @@ class Zones:
     ) -> tuple[list[Step], dict[str, Step]]:
         """Return the writes and swaps that must have produced the values in ``proofs``.
 
-        The swaps are keyed by the value that they expect. The register must have held those values
-        too, so they are added to ``proofs``.
+        Each swap is keyed by the old value that it replaced. These old values must also have been
+        written, so they are added to ``proofs`` and traced in turn.
         """
         writes: list[Step] = []
         swaps: dict[str, Step] = {}
@@ -183,7 +182,7 @@ class Zones:
     def _chain(
         self, write: Step, swaps: dict[str, Step], reads: dict[str, list[Step]]
     ) -> Iterator[list[Step]]:
-        """Yield the groups of steps that follow from ``write``, in order.
+        """Yield the reads and swaps that depend on ``write``, as an ordered series of groups.
 
         The reads of the written value come first, then the swap that replaced it, then the reads of
         the new value, and so on. The yielded steps are removed from ``reads`` and ``swaps``.

@@ -18,9 +18,9 @@ def is_output_local(inventory: Inventory, output: str) -> bool:
 
 
 def ask(cluster: JobHosts, command: str, tasks: Tasks, job: str = "") -> Answer:
-    """Run a command on the first host that responds. Raises HostError.
+    """Run a map-reduce command on the first host that responds.
 
-    ``job`` is the name of the reduce job.
+    ``job`` is the name of the job that runs the reduce tasks. Raises HostError on failure.
     """
     publishes = not is_output_local(cluster.inventory, tasks.output)
     text = json.dumps({"tasks": msgspec.to_builtins(tasks), "publishes": publishes, "job": job})

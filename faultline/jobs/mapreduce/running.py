@@ -125,8 +125,8 @@ def _cleanup_on_error(
 ) -> Iterator[Callable[[], None]]:
     """Delete the intermediate files after an error, unless workers might still need them.
 
-    Yields a function to call before the workers start. After that call, the files are only deleted
-    if tasks fail permanently.
+    This context manager yields a callback, which must be called just before the workers start. From
+    then on, the files are only deleted if tasks fail permanently.
     """
     keeps = resumed
 
@@ -171,7 +171,7 @@ def _options(
 def _report_and_record(
     cluster: JobHosts, job: SubmittedJob, progress: Progress, listener: Listener
 ) -> None:
-    """Report a summary of the tasks, and record the run. Raises IncompleteJobError."""
+    """Summarize the job's tasks and record the run. Raises IncompleteJobError if tasks failed."""
     data = recorded.ask(cluster, job.name, job.spec.created)
     table = workers.lines(workers.of_run(cluster, job.name, data), listener.out)
     for line in (*table, *summary_lines(job.spec, progress)):

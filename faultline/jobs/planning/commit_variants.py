@@ -21,15 +21,18 @@ NOT_ATOMIC = ("pipeline", "per-word")
 def option(
     typed: TextOption, inventory: Inventory, *, publish: QuantityOption, update: bool
 ) -> str | None:
-    """Validate --commit and return the variant, or None if the option was not given.
+    """Validate --commit and return the commit method, or None if the option was not given.
 
-    Raises UsageError if the variant is unknown or conflicts with the cluster or other options.
+    Raises UsageError if the method is unknown, or is incompatible with the replication mode or
+    another option.
     """
     if typed is None:
         return None
     variant = option_values.COMMIT.option("--commit", typed)
     if update:
-        raise UsageError("--commit cannot be used with --update. It is fixed when the job starts.")
+        raise UsageError(
+            "--commit cannot be used with --update. You can only set --commit for a new job."
+        )
     if variant == DELTA:
         return variant
     if (mode := inventory.redis.replication) != "single":

@@ -41,8 +41,9 @@ def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
 def assign_files(files: Sequence[Row], origins: Sequence[str]) -> dict[str, list[Row]]:
     """Assign each file, largest first, to the host with the fewest bytes so far.
 
-    Each host's files stay in their original order. The largest share is at most 4/3 of what it
-    would be in an optimal assignment (Graham, "Bounds on multiprocessing timing anomalies", 1969).
+    Each host's files stay in their original order. The busiest host gets at most a third more data
+    than it would in an optimal assignment (Graham, "Bounds on multiprocessing timing anomalies",
+    1969).
     """
     loads = [(0, 0, index) for index in range(len(origins))]  # bytes, files, origin
     sizes = [row[SIZE] for row in files]

@@ -1,8 +1,8 @@
 """Convert a job's input globs for storage and display.
 
 A job specification stores its globs as one newline-separated string. A host running an older
-version treats the whole string as a single glob, which matches no files. That is safer than
-silently counting only some of them.
+version treats the whole string as a single glob, which matches nothing. That is safer than silently
+counting only part of the input.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ARGUMENT_BYTES = 130_000
 
 
 def joined(typed: Iterable[str]) -> str:
-    """Join the --input globs into the string stored in a specification. Raises UsageError."""
+    """Join the --input globs into one string for the job specification. Raises UsageError."""
     try:
         return "\n".join(patterns(typed))
     except ValueError as error:
@@ -45,8 +45,8 @@ def of_folder(folder: str) -> list[str]:
 def is_same(first: str, second: str) -> bool:
     """Return True if two sets of globs are the same apart from escaping.
 
-    The same file name can appear in both forms, because a name is only escaped if the file exists
-    at the time, and because older versions never escaped names.
+    A file name may be stored with or without escaping, depending on whether the file existed at the
+    time and on which version of faultline stored it.
     """
 
     def names(globs: str) -> list[str]:
@@ -57,7 +57,7 @@ def is_same(first: str, second: str) -> bool:
 
 
 def escape_literals(globs: str, paths: Container[str]) -> str:
-    """Escape each glob that is exactly the name of a file in ``paths``."""
+    """Escape any glob that is really a file name in ``paths``, so that it matches literally."""
     return "\n".join(
         escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
         for line in globs.split("\n")

@@ -33,7 +33,9 @@ def job_request(
         raise UsageError("--update requires --name. Specify the job whose files have changed.")
     if update and (publish is not None or repair):
         option = "--repair" if publish is None else "--publish"
-        raise UsageError(f"{option} cannot be used with --update. It is fixed when the job starts.")
+        raise UsageError(
+            f"{option} cannot be used with --update. You can only set {option} for a new job."
+        )
     repair = allowed.REPAIR.optional("--repair", repair, None)
     if not inputs and not name:
         raise UsageError(

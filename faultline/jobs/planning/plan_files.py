@@ -37,8 +37,8 @@ def plan(
 ) -> dict[str, list[Row]]:
     """Return the files that match ``pattern`` on each host.
 
-    If the hosts share their files, only one host is queried. Each row of the result describes a
-    batch of ``records`` records, or a whole file if ``records`` is 0.
+    If the hosts share their files, only one host is queried. The result normally has one row per
+    file. If ``records`` is nonzero, each row is instead a batch of that many records.
 
     Set ``errors`` to "replace" to accept invalid UTF-8. ``report`` is called with progress messages
     if planning is slow. Raises HostError.

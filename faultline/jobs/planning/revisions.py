@@ -35,11 +35,10 @@ VERSION = 4
 
 @dataclass(frozen=True)
 class Revision:
-    """The numbers of files and splits affected by a revision.
+    """How many files and splits a revision affects.
 
-    ``counted`` and ``retracted_splits`` are numbers of splits. The other fields are numbers of
-    files. A file is included in ``maybe_changed`` if it has a new inode but the same size and
-    mtime.
+    ``counted`` and ``retracted_splits`` refer to splits, and the other fields refer to files.
+    ``maybe_changed`` counts the files that have a new inode but the same size and mtime.
     """
 
     new: int = 0
@@ -82,7 +81,7 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
     if request.input and not input_patterns.is_same(request.input, spec.input):
         raise JobError(
             f"The input for job {spec.name} is {format_globs(spec.input)}, not "
-            f"{format_globs(request.input)}. Omit --input to update the job."
+            f"{format_globs(request.input)}. To update the job, run the command without --input."
         )
     counted, retracted, added, changes = _compare(cluster, spec)
     return spec, _revise(cluster, spec, counted, retracted, added, changes)

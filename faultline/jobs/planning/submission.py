@@ -97,9 +97,10 @@ def start(
 def _activate_others(cluster: JobHosts, job: Submission) -> None:
     """Activate a job on the remaining hosts once it has started on the first host.
 
-    If two controllers start jobs with the same name, the one that activates the first host wins.
-    The loser may have overwritten the job on the other hosts, so the winner sends it again to any
-    host where activation fails. Raises HostError.
+    Two controllers may race to start jobs with the same name. Whichever activates its job on the
+    first host wins, but the loser may already have overwritten that job on other hosts. If
+    activation fails on a host, this function therefore resends the job and retries. Raises
+    HostError.
     """
     others = cluster.origins(job.spec)[1:]
     for tries in range(ACTIVATION_TRIES, 0, -1):
@@ -160,17 +161,17 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
 def prepare(
     cluster: JobHosts, job: Submission, origins: Iterable[str]
 ) -> dict[str, Answer | HostError]:
-    """Store a job durably on the given hosts without starting it. Return their responses."""
+    """Store a job durably on the given hosts without starting it, and return each response."""
     hosts = map(cluster.inventory.host, origins)
     return cluster.on_all(lambda h: cluster.ask(h, "prepare", stdin=job.request(h.name)), hosts)
 
 
 def prepare_unreachable(cluster: JobHosts, job: Submission, names: job_names.Names | None) -> None:
-    """Try to store the job on the hosts that did not respond when its name was looked up.
+    """Try to store the job on any hosts that were unreachable during the job name lookup.
 
-    Call this before storing the job on any other host. An unreachable host may have started a job
-    with the same name before going down. Failing here keeps that job from being overwritten on the
-    other hosts. Raises HostError.
+    One of these hosts may already have started a job with the same name. To avoid overwriting that
+    job elsewhere, call this function before storing the new job on any other host. Raises HostError
+    on failure.
     """
     if names and names.unreachable:
         results_or_raise(prepare(cluster, job, names.unreachable))

@@ -1,6 +1,6 @@
-"""Follow a job's progress on all origins until it finishes.
+"""Follow a job's progress on all of its hosts until it finishes.
 
-Each origin is watched by a separate thread. If a host stops responding, it is shown as unreachable
+Each host is watched by a separate thread. If a host stops responding, it is shown as unreachable
 and the thread keeps retrying. The job runs whether or not anyone is watching.
 """
 
@@ -117,7 +117,7 @@ class Progress:
 
     @property
     def away(self) -> list[str]:
-        """The hosts that were unreachable or rejecting writes when the other hosts finished."""
+        """The hosts that were unreachable or rejecting writes when the job finished."""
         away = {name for outcome in self.outcomes.values() for name in outcome["away"]}
         return sorted((away | set(self.lost_contact)) - self.outcomes.keys())
 

@@ -92,9 +92,9 @@ def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
 
 
 def losses(hosts: Iterable[JobFacts | Answer]) -> dict[str, int]:
-    """Return how many splits were recounted and how many were copied after data loss.
+    """Return how many splits had to be recounted or copied because Redis lost data.
 
-    Hosts running an older version do not report these numbers.
+    Hosts running an older version do not report these two numbers.
     """
     counts = [host.get("losses", {}) for host in hosts]
     return {kind: sum(host.get(kind, 0) for host in counts) for kind in ("recounted", "copied")}
@@ -153,8 +153,8 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
         )
     if (extent := totals["published"]) and extent["words"] < extent["distinct"]:
         lines.append(
-            f"The sorted set contains the top {extent['words']:,} of {extent['distinct']:,} "
-            "words. Use `fab count --words` to look up any other word."
+            f"Only the top {extent['words']:,} of {extent['distinct']:,} words were published to "
+            "the Redis sorted set. Use `fab count --words` to look up any other word."
         )
     if incidents := events(totals["stats"], totals["losses"]):
         lines.append(incidents)
@@ -209,8 +209,8 @@ def outdated_line(name: str, changes: Revision) -> str:
     verb = "is" if changes.is_certain else "may be"
     return (
         f"Job {name} {verb} out of date ({_changed_files(changes)}). Run "
-        f"`fab start-job --name {name} --update` to count only the changes, or add --replace to "
-        "delete the job and recount from scratch."
+        f"`fab start-job --name {name} --update` to count only the changes. To delete the job and "
+        "recount from scratch, use --replace instead of --update."
     )
 
 

@@ -66,13 +66,14 @@ def record(
     *,
     ended: bool = True,
 ) -> Path:
-    """Write a run's directory, prune old runs, and return the path. Raises RunError.
+    """Save a run to its directory, prune old runs, and return the path. Raises RunError.
 
-    ``figures`` contains the job's final or current statistics. ``start`` is a Unix timestamp that
-    overrides the job's start time when recording a revision. Pass ``recorded_data`` if it has
-    already been fetched. Unreachable hosts are listed as missing.
+    ``figures`` contains the job's statistics. To record a revision, pass its start time as
+    ``start`` (a Unix timestamp). If you have already fetched the hosts' measurements, pass them as
+    ``recorded_data``. Unreachable hosts are listed as missing.
 
-    A finished run is not recorded twice, because the hosts may have deleted its data by then.
+    If a finished run has already been recorded, the recording is kept, because the hosts may have
+    deleted their measurements since.
     """
     inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
     began = float(spec.created if start is None else start)

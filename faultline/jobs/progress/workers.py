@@ -49,7 +49,8 @@ class Worker(TypedDict):
 def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> list[Worker]:
     """Return statistics for the workers in a host's snapshot.
 
-    They show the current throughput while the job runs, and the average once it has finished.
+    The statistics show the current throughput for a running job, or the average throughput for a
+    finished job.
     """
     workers = []
     for process in snapshot["processes"]:

@@ -21,10 +21,9 @@ def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
 
 
 def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]:
-    """Return the result of `find`, together with the names of all jobs.
+    """Look up a job as `find` does, and return (specification, names of all jobs).
 
-    If ``name`` matches a job exactly, the names are not fetched and None is returned in their
-    place.
+    If ``name`` matches a job exactly, the other names are not needed, so the second item is None.
     """
     if spec := _find(cluster, name):
         return spec, None

@@ -90,7 +90,7 @@ def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
 def choose(listing: Listing, older_than: float | None, all_but: int | None) -> list[str]:
     """Select the finished jobs that are more than ``older_than`` seconds old.
 
-    ``all_but`` is the number of most recent jobs to leave out.
+    The newest ``all_but`` jobs are never selected.
     """
     jobs = listing.jobs if all_but is None else listing.jobs[all_but:]
     old = [job for job in jobs if older_than is None or job["age"] > older_than]
@@ -114,7 +114,7 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
 def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:
     """Delete jobs on all hosts, and return {host: reason} for hosts where deletion is deferred.
 
-    Raises HostError if no host could delete them.
+    Raises HostError if the deletion fails on every host.
     """
     request = json.dumps({name: listing.origins[name] for name in names})
     results = cluster.ask_each(cluster.inventory.replicas, "delete", stdin=request)

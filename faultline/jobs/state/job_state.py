@@ -206,7 +206,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
 def _manual_steps(
     jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
 ) -> list[str]:
-    """List what the job is waiting for when it needs the user to run `fab read-repair`."""
+    """List what a job is waiting for if it cannot finish without `fab read-repair`."""
     if text := drift.missing_text(missing):
         return [f"`fab read-repair`: {text}"]
     if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
@@ -220,11 +220,12 @@ def _manual_steps(
 
 
 def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Merge the hosts' reports of what is blocking a job, keeping one reason per subject.
+    """Merge the hosts' reports of what is blocking a job.
 
-    A subject is a process, a replica or an origin (a host that queues splits). If only other hosts
-    report a problem with a replica, as in a partition, the reason names those hosts. If a host is
-    reported as both a replica and an origin, only the origin entry is kept.
+    The result has one reason for each affected process, replica or origin (a host that queues
+    splits). During a partition, a problem may only be visible from other hosts, so the reason says
+    which hosts reported it. If a host appears as both a replica and an origin, it is only listed as
+    an origin.
     """
     merged = {}
     for subject in dict.fromkeys(subject for troubles in by_host.values() for subject in troubles):
@@ -261,7 +262,7 @@ def _blocked_steps(
 
 
 def _progress(origin: OriginFacts) -> tuple[int, int, int]:
-    """Return a sort key that ranks reports of a host's progress from oldest to newest.
+    """Return a key for sorting a host's progress reports from oldest to newest.
 
     Reports are ordered by job revision, then by the number of splits that need no further work.
     """
@@ -273,10 +274,10 @@ def _settled(origin: OriginFacts) -> int:
 
 
 def _live(origin: OriginFacts) -> dict[str, Any]:
-    """Return how many splits a host is responsible for, and how many have been applied.
+    """Return a host's total and applied split counts, excluding retracted splits.
 
-    Both numbers exclude retracted splits. Hosts running an older version do not report how many
-    splits were retracted before being applied.
+    The counts may be inexact if they come from an older version, which reports less detail about
+    retractions.
     """
     retracted, total = origin.get("retracted", 0), origin["total"]
     return {
@@ -337,7 +338,7 @@ def _digest(job: JobFacts, origin: str) -> str | None:
 
 
 def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
-    """Describe what a replica is missing from one host's share of the job."""
+    """Describe how far a replica is behind on the splits assigned to one host."""
     splits = _settled(best) - _settled(origin)
     retractions = max(best.get("retracted_total", 0), best.get("retracted", 0)) - origin.get(
         "retracted", 0

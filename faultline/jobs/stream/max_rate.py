@@ -100,5 +100,5 @@ def _try(cluster: JobHosts, request: JobRequest, rate: float) -> Trial:
 
 
 def _in_flight(rows: list[Row], at: float) -> int:
-    """Return the number of files in flight in the first measurement after `at`."""
+    """Return how many files were in flight when first measured after the time ``at``."""
     return next((int(row["in_flight"]) for row in rows[1:] if row["at"] >= at), 0)

@@ -75,7 +75,7 @@ def stream_options(
     else:
         first = RATE.or_word("max", 1.0).option("--rate", rate)
     if seed is not None and not poisson:
-        raise UsageError("--seed requires --poisson. Without it, the schedule is not random.")
+        raise UsageError("--seed requires --poisson, because only Poisson schedules are random.")
     length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
     if max(first, last) * length > MAX_INPUTS:
         raise UsageError(

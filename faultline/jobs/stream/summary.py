@@ -88,10 +88,10 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
 
 
 def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
-    """Return the length of the period in which a stream sent files, in seconds.
+    """Return how many seconds a stream spent sending files.
 
-    Hosts only take a measurement once per second, so the measured length can be too long. If the
-    stream's schedule implies a shorter length, that is returned instead.
+    Hosts only take a measurement once per second, which can overestimate the duration. The result
+    is therefore capped at the stream's scheduled duration.
     """
     assert spec.stream  # noqa: S101 - narrows the type
     stream, schedule = spec.stream, spec.stream.schedule

@@ -93,7 +93,7 @@ class StreamView:
         return f"{passed:.0f} s of {schedule.seconds:g} s"
 
     def line(self) -> str:
-        """Format a one-line progress report, which does not include faults."""
+        """Format the stream's progress on one line, without listing faults."""
         now = self.figures()
         parts = [f"{now['in']:,.0f}/s in", f"{now['out']:,.0f}/s out"]
         if now["shed"]:

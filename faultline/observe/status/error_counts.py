@@ -1,4 +1,4 @@
-"""Count failed calls to each replica across all hosts, for `status`."""
+"""Count the hosts' failed calls to each replica, as shown by `fab status`."""
 
 from __future__ import annotations
 

@@ -98,7 +98,7 @@ def _workers(status: Status) -> list[Text]:
 
 
 def _faults(status: Status) -> list[Text]:
-    """Format one line per fault, combining the hosts involved in a partition."""
+    """Format one line per fault. A partition gets a single line that covers all its hosts."""
     rows: dict[str, tuple[str, list[str]]] = {}
     for fault in status["faults"]:
         left = "stale" if fault["stale"] else f"{fault['seconds_left']:.0f} s left"
@@ -120,7 +120,7 @@ def _problems(status: Status) -> list[Text]:
 
 
 def _processes(status: Status) -> list[Text]:
-    """Format a line for each host with something to report, or a single all-clear line."""
+    """Summarize the processes on each host, or report on one line that all are running."""
     lines = []
     for name, host in status["hosts"].items():
         processes = host["processes"]

@@ -55,7 +55,10 @@ def render(status: Status) -> RenderableType:
     slow = [name for name, host in status["hosts"].items() if host.get("kernel") == "python"]
     if slow:
         parts.append(
-            _text(f"Counting in pure Python on {format_list(slow)}. Run `fab doctor` to see why.")
+            _text(
+                f"The workers on {format_list(slow)} are using the slower pure-Python word"
+                " counter. Run `fab doctor` to see why."
+            )
         )
     parts += [_text(line) for line in error_lines(status)]
     parts += [_text(reason, style="red") for reason in status["unreadable"].values()]
@@ -65,7 +68,7 @@ def render(status: Status) -> RenderableType:
 
 
 def unreachable_warning(status: Status) -> list[Text]:
-    """Warn that the status may be incomplete if any hosts did not respond."""
+    """If any hosts did not respond, warn that the status may be incomplete."""
     silent = [name for name, host in status["hosts"].items() if host["error"]]
     text = (
         f"No response from {format_list(silent)}. Some faults and blocked links may not be shown."
@@ -235,7 +238,7 @@ def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:
 
 
 def verdict(status: Status) -> Text:
-    """Summarize the status, including the job's incidents and what it is waiting for."""
+    """Summarize the cluster's status, including any job incidents and pending steps."""
     text = headline(status)
     if job := status["job"]:
         if incidents := events(job["stats"], job["losses"]):
@@ -246,7 +249,7 @@ def verdict(status: Status) -> Text:
 
 
 def headline(status: Status) -> Text:
-    """Summarize the job and its replicas, or the user's programs, on one line."""
+    """Return a one-line summary of either the job and its replicas or the user's programs."""
     if not status["replicas"]:
         return _readiness(status["hosts"])
     job = status["job"]

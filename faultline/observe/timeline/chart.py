@@ -154,7 +154,7 @@ def mark(event: Mapping[str, Any]) -> Mark:
 
 
 def colour(kind: str) -> str:
-    """Return the band color for a kind of event."""
+    """Return the color of the shaded band that marks this kind of event."""
     return BANDS.get(KINDS[kind].effect if kind in KINDS else kind, GREY)
 
 
