@@ -48,7 +48,7 @@ class Claim(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """The result of counting a split. ``entry`` is the split's ID in the queue."""
+    """The result of counting a split. ``entry`` is the ID of the split's queue entry."""
 
     seq: int
     entry: str
@@ -74,10 +74,10 @@ Latencies = dict[str, dict[int, int]]
 
 
 class Extent(NamedTuple):
-    """How much of a job's result has been published.
+    """Describes how much of a job's result has been published.
 
-    ``words`` is the size of the published sorted set and ``distinct`` is the number of words in the
-    full result. ``limit`` is the maximum number of words to publish, or 0 for no limit.
+    ``words`` is the number of words published, and ``distinct`` is the number of words in the full
+    result. ``limit`` is the maximum number of words to publish, or 0 for no limit.
     """
 
     words: int
@@ -86,5 +86,5 @@ class Extent(NamedTuple):
 
     @property
     def complete(self) -> bool:
-        """True if every word was published, so any word not found has a count of 0."""
+        """True if every word was published, in which case a missing word has a count of 0."""
         return self.words == self.distinct

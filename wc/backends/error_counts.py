@@ -85,7 +85,7 @@ def read(jobs: Path) -> Counts:
 
 
 def merged(parts: Iterable[Mapping[str, Mapping[str, Mapping[str, Any]]]]) -> Counts:
-    """Sum error counts, keeping the most recent message for each kind."""
+    """Add up error counts, keeping the most recent message for each kind of error."""
     total: Counts = {}
     for counts in parts:
         for replica, kinds in counts.items():

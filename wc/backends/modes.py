@@ -43,7 +43,7 @@ def open_replicas(config: Config, user: str) -> list[Replica]:
 
 
 def own_replica(config: Config) -> Replica:
-    """Open this host's replica, falling back to the cluster's single shared replica."""
+    """Connect to this host's replica, or to the shared replica if the cluster has only one."""
     return open_replicas(config, "driver")[0]
 
 

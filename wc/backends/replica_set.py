@@ -47,7 +47,7 @@ class ReplicaSet:
     def watch(self, process: str) -> None:
         """Start a background thread that checks the replicas and saves their error counts.
 
-        This is meant for long-running processes. ``process`` identifies the caller on its host.
+        This is meant for long-running processes. ``process`` is the name of the calling process.
         """
         errors = ErrorFile(self._jobs, process)
         watch = threading.Thread(

@@ -1,4 +1,4 @@
-"""Output and exit code handling shared by the Redis and Raft admin programs."""
+"""Print results and choose exit codes for the Redis and Raft admin programs."""
 
 from __future__ import annotations
 

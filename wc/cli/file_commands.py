@@ -59,10 +59,11 @@ def _plan(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _rows(file: InputFile, records: int) -> Iterator[list[Any]]:
-    """Yield the rows that describe a file to the controller.
+    """Describe an input file as one or more rows to send to the controller.
 
-    A row is [path, size, mtime, compression, whole]. If ``records`` is nonzero, the file is divided
-    into batches of that many records, and each batch gets a row with its offset and length.
+    Each row has the form `[path, size, mtime, compression, whole]`. If ``records`` is nonzero, the
+    file is divided into batches of that many records. There is then one row per batch, which also
+    gives the batch's offset and length.
     """
     if not records:
         yield [*file[:-1]]
@@ -129,7 +130,7 @@ def _sample(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
-    """Allow jobs that use manual repair to take over the splits of unreachable hosts.
+    """Let this host take over an unreachable host's splits, even in jobs that use manual repair.
 
     Return the names of the affected jobs.
     """
@@ -144,7 +145,10 @@ def _allow_adoption(cfg: Config, _: argparse.Namespace) -> Answer:
 
 
 def _work(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return each worker's totals for a job, and each running worker's memory use in bytes."""
+    """Report how much of a job each worker has counted.
+
+    The response also gives the memory use of each running worker, in bytes.
+    """
     live = worker_files.live_workers(cfg.jobs)
     memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
     return {"work": work_log.of_job(cfg.jobs, options.job), "memory": memory}
@@ -195,8 +199,8 @@ def _require_unchanged(files: list[InputFile], job: str) -> None:
             changed = isinstance(error, split_reader.InputChanged)
             problem = "has changed" if changed else f"cannot be read ({error.strerror})"
             raise InputError(
-                f"{printable(file.path)} must be recounted because it shares a split with a file "
-                f"that is being retracted, but it {problem}. Run "
+                f"{printable(file.path)} {problem}. It shares a split with a file that is being "
+                "retracted, so it must be recounted. Run "
                 f"`fab start-job --update --name {job}` first to pick up changed and deleted files."
             ) from None
 

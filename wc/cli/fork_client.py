@@ -40,8 +40,9 @@ def own_identity() -> bytes:
 def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.socket | None:
     """Start `python -m wc WORDS` in the fork server, with ``files`` as stdin, stdout and stderr.
 
-    Returns a socket, or None if no server with this identity responds. The socket receives the exit
-    code as a single byte, or EOF if the command is killed. Closing it kills the command.
+    Return a socket, or None if the server does not respond or does not match ``identity``. The
+    socket receives the exit code as a single byte, or EOF if the command is killed. Closing the
+    socket kills the command.
     """
     if "--config" not in words[:-1]:
         return None

@@ -1,4 +1,4 @@
-"""Report the health of a host's replica and the state of a job on it."""
+"""Report the health of a host's replica and the state of a job on that host."""
 
 from __future__ import annotations
 
@@ -67,7 +67,10 @@ def _dots(store: ResultStore, origin: str) -> str:
 
 
 def _errors(config: Config) -> dict[str, Any]:
-    """Return the error counts with ages instead of timestamps, because host clocks may differ."""
+    """Return this host's error counts.
+
+    Timestamps are converted to ages, because the hosts' clocks may differ.
+    """
     now = time.time()
     return {
         replica: {

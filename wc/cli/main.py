@@ -33,11 +33,14 @@ TASK_COMMANDS = {
 }
 #: Other commands whose only options are --config and --job.
 SIMPLE_COMMANDS = {
-    "planning": "Print how many files a running plan command has scanned.",
-    "allow-adoption": "Allow adoption in jobs with manual repair. Reads {job: origins} from stdin.",
+    "planning": "Print how many files the `plan` command has scanned so far.",
+    "allow-adoption": (
+        "Let this host take over other hosts' splits in jobs that use manual repair. "
+        "Reads {job: origins} from stdin."
+    ),
     "work": "Print how much of a job each worker on this host has counted.",
     "checkpoint": "Save a Redis checkpoint on this host now.",
-    "jobs": "List all jobs with their files, words, memory use and outcome.",
+    "jobs": "List each job's file count, word count, memory use and outcome.",
     "names": "List the names of all jobs, including deleted jobs.",
     "delete": "Delete jobs on this host. Reads {name: origins} from stdin.",
     "watch": "Print a job's progress as JSON lines until it finishes on this host.",
@@ -89,9 +92,9 @@ def parser() -> argparse.ArgumentParser:
         ("revise", "Prepare a revision. Reads {revision, retracted, files} from stdin."),
         ("lacking", "List splits that cannot be retracted. Reads {origin: [seq]} from stdin."),
         ("retry-dead", "Retry this host's failed splits."),
-        ("state", "Print the status of this replica and one job."),
+        ("state", "Print the status of this host's replica and of a job."),
         ("top", "Print a job's most frequent words."),
-        ("snapshot", "Print this replica's applied splits and most frequent words."),
+        ("snapshot", "Print which splits this replica has, and its most frequent words."),
         ("windows", "Print the most frequent words in each window of a stream."),
         ("dropped", "List the inputs that a stream has dropped on this host."),
         ("count", "Print the counts of specific words. Reads a JSON list of words from stdin."),
@@ -110,7 +113,7 @@ def parser() -> argparse.ArgumentParser:
             sub.add_argument(
                 "--sum",
                 nargs="+",
-                help="Count these hosts' files and write the totals as JSON lines.",
+                help="Count the words in these hosts' files, and write the totals as JSON lines.",
             )
         if name == "activate":
             sub.add_argument("--revision", type=int, help="Revision to activate.")

@@ -126,8 +126,8 @@ def convert(
 ) -> dict[str, Any]:
     """Save Redis's data in the format required by ``durability``, even if Redis is down.
 
-    Unlike `keep`, this temporarily starts a stopped server with its previous configuration. With
-    the new configuration, Redis would start empty and eventually overwrite its saved data.
+    If Redis is down, it is started temporarily with its previous configuration. With the new
+    configuration, it would start empty and eventually overwrite its saved data.
 
     ``server`` is the previous command line, which is run as ``user``. If Redis does not start, this
     raises Unavailable without changing anything.
@@ -181,15 +181,15 @@ def main(argv: list[str] | None = None) -> int:
         "--durability",
         default="checkpoint",
         choices=("none", "checkpoint", "aof"),
-        help="Durability mode after the restart (keep and convert only).",
+        help="Durability mode to use after the restart. Applies to `keep` and `convert`.",
     )
     parser.add_argument(
         "--redis-config",
         type=Path,
-        help="Path to the current redis.conf (check and restore) or the previous one (convert).",
+        help="Path to redis.conf. For `convert`, pass the file that Redis last ran with.",
     )
-    parser.add_argument("--user", help="System user to run Redis as (convert only).")
-    parser.add_argument("--server", default="redis-server", help="Redis executable (convert only).")
+    parser.add_argument("--user", help="System user to run Redis as during `convert`.")
+    parser.add_argument("--server", default="redis-server", help="Redis executable for `convert`.")
     options = parser.parse_args(argv)
     server = [options.server, str(options.redis_config)]
     durability, wait, redis_config = options.durability, options.wait, options.redis_config

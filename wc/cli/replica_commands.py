@@ -91,7 +91,7 @@ def _spec(cfg: Config, replica: Replica, name: str) -> JobSpec:
 
 
 def _job(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return the specification of the named or latest job, or {} if there is none."""
+    """Return a job's specification, or {} if there is no such job. Defaults to the latest job."""
     # Check the disk first, because the driver may not have registered the job in Redis yet.
     spec = JobFolder(cfg.jobs / options.job).spec() if options.job else None
     try:
@@ -123,7 +123,7 @@ def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return the requested splits that this host cannot retract.
+    """Report which of the requested splits this host cannot retract.
 
     The request is read from standard input, and maps host names to lists of split numbers.
     """
@@ -191,7 +191,7 @@ def _dropped(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _snapshot(cfg: Config, options: argparse.Namespace) -> Answer:
-    """Return this replica's most frequent words and the splits that it has applied.
+    """Report which splits this replica has, along with its most frequent words.
 
     The splits are given as one bitmap per host.
     """

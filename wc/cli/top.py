@@ -14,7 +14,7 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
 
     Words are sorted by count and then by word, both descending. The published totals are used if
     they are up to date and contain enough words, or if the job does not store per-split counts.
-    Otherwise, the per-split counts are added up, as happens while the job is running.
+    Otherwise (for example, while the job is running), the per-split counts are added up.
     """
     status = store.status(spec.origins)
     published = status.published == status.digest and _has_top(store, spec, limit)
@@ -39,7 +39,10 @@ def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -
 
 
 def _has_top(store: ResultStore, spec: JobSpec, limit: int) -> bool:
-    """Return True if the sorted set contains the top ``limit`` words, where 0 means all words."""
+    """Return True if the ``limit`` most frequent words have been published.
+
+    A limit of 0 means all words.
+    """
     extent = store.extent()
     if extent is None:  # published by an older version
         return not spec.publish or 0 < limit <= spec.publish

@@ -80,12 +80,15 @@ class Config(msgspec.Struct, frozen=True):
             return path.read_text().strip()
         except OSError as error:
             raise ConfigError(
-                f"Cannot read the {user} secret from {path}: {error.strerror}."
+                f"Cannot read the password for Redis user '{user}' from {path}: {error.strerror}."
             ) from None
 
 
 class _Version(msgspec.Struct, frozen=True):
-    """The file's format number and the faultline version that wrote it. Older files omit both."""
+    """The format of a configuration file, and the version of faultline that wrote it.
+
+    Older files omit both fields.
+    """
 
     format: int = 1
     version: str = "unknown"
@@ -114,7 +117,7 @@ def load(path: Path) -> Config:
 
 
 def _export_credentials(path: Path | None) -> None:
-    """Export credentials as environment variables, where the storage clients look for them."""
+    """Export credentials as environment variables so that the storage clients can find them."""
     with suppress(OSError):  # commands that do not need credentials may be unable to read the file
         for line in path.read_text(encoding="utf-8").splitlines() if path else []:
             name, is_pair, value = line.partition("=")

@@ -109,7 +109,7 @@ class HostState(TypedDict):
 
 
 class Snapshot(TypedDict):
-    """Everything that `status` and the dashboard show about a host (provision/agent/snapshot.py).
+    """The host data shown by `fab status` and the dashboard (see provision/agent/snapshot.py).
 
     - ``starts``: the supervisord log lines about restarts.
     - ``not_ready``: programs that are not ready, as {program: reason}.
@@ -199,6 +199,6 @@ class Words(TypedDict):
 
 
 class TopWords(Words):
-    """The most frequent words, plus the replica's digest (omitted by older versions)."""
+    """A replica's most frequent words and its digest. Older hosts do not send the digest."""
 
     digest: NotRequired[str]

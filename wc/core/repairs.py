@@ -35,7 +35,7 @@ def _note(folder: Path, *row: str | int) -> None:
 
 
 def totals(folder: Path) -> list[dict[str, Any]]:
-    """Return the total number of splits for each combination of process, action and replica."""
+    """Sum the number of splits in the repair log, grouped by process, action and replica."""
     splits: Counter[tuple[str, ...]] = Counter()
     for _, *kind, number in json_lines.read(folder / NAME):
         splits[tuple(kind)] += number

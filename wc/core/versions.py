@@ -16,7 +16,10 @@ VARIABLE = "FAULTLINE_FORMAT"
 
 
 def controller_mismatch() -> str:
-    """Return an error message if the controller's format differs from this host's, or "" if not."""
+    """Check that this host and the controller use the same format version.
+
+    Return an error message, or an empty string if the versions match.
+    """
     controller = os.environ.get(VARIABLE) or str(FORMAT)
     if controller == str(FORMAT):
         return ""

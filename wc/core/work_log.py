@@ -1,7 +1,8 @@
-"""Per-worker logs of counted batches, used by `status`, summaries and charts.
+"""Log the work that each worker does, for use in `fab status`, summaries and charts.
 
-A worker appends one line per batch and periodically replaces older lines with per-job totals to
-keep the file small. The log is only informational, so errors are ignored and it is never synced.
+A worker appends one line per batch of splits. To keep the file small, it periodically replaces
+older lines with per-job totals. The log is only informational, so it is never synced to disk and
+errors are ignored.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ SUFFIX = ".work"
 
 
 class Work(NamedTuple):
-    """Statistics for a batch of splits, or the total for several batches.
+    """Statistics for one batch of splits, or for several batches combined.
 
-    ``ended`` is the Unix time at which the batch finished, or 0 for a total.
+    ``ended`` is the Unix time at which the batch finished. It is 0 for combined batches.
     """
 
     job: str

@@ -160,7 +160,10 @@ def verified(delta: bytes) -> Header:
 
 
 def is_damaged(delta: bytes) -> bool:
-    """Return True if a delta is corrupt. Deltas in other format versions are assumed intact."""
+    """Return True if a delta is corrupt.
+
+    A delta with a different format version cannot be checked, so it is assumed to be intact.
+    """
     if delta[:3] == MAGIC and delta[3:4] != bytes((VERSION,)):
         return False
     try:
@@ -178,7 +181,10 @@ def checksum(delta: bytes) -> bytes:
 
 
 def word_hash(word: bytes) -> int:
-    """Return the 32-bit hash used to sort a UTF-8 word. It is not collision resistant."""
+    """Return the 32-bit hash that determines a word's sort order.
+
+    The word must be UTF-8 encoded. The hash is not collision resistant.
+    """
     return word_hashes((word,))[0]
 
 

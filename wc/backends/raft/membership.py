@@ -62,8 +62,8 @@ class Member:
             return self._join()
         if silent := [name for name, state in states.items() if state is None]:
             return (
-                f"cannot create a new cluster without a response from {', '.join(silent)}, which"
-                " may already belong to one"
+                f"waiting for {', '.join(silent)} to respond before creating a cluster, in case"
+                " one already exists"
             )
         if self.name != self._first:
             return f"{self._first} has not created the cluster yet"

@@ -79,7 +79,10 @@ class Nodes:
         return next(self._clients[node] for node, other in self._names.items() if other == name)
 
     def now(self) -> float:
-        """Return the leader's current time in seconds, so clock skew does not affect leases."""
+        """Return the time on the leader's clock, in seconds.
+
+        All hosts use this clock, so that clock skew does not affect leases.
+        """
         if self._ahead is None:
             self._ahead = self._clock_ahead(self._leader)
         return time.time() + self._ahead
@@ -133,9 +136,10 @@ class Nodes:
         return True
 
     def cluster(self, info: dict[str, Any]) -> dict[str, Any]:
-        """Summarize the leader's INFO raft output as {"leader", "term", "nodes": {name: state}}.
+        """Summarize the leader's `INFO raft` output.
 
-        Nodes that have not joined the cluster have the state "no member".
+        The result has the form {"leader", "term", "nodes": {name: state}}. Nodes that have not
+        joined the cluster have the state "no member".
         """
         states = {
             address: row["state"].replace("_", " ") if row["voting"] == "yes" else "catching up"
@@ -151,7 +155,7 @@ class Nodes:
         }
 
     def member_id(self, name: str, info: dict[str, Any]) -> int | None:
-        """Look up a node's ID in the leader's INFO raft output, or return None if not listed."""
+        """Return a node's ID from the leader's `INFO raft` output, or None if it is not listed."""
         ids = {self._names.get(address): row["id"] for address, row in _members(info).items()}
         return ids.get(name)
 
@@ -161,8 +165,8 @@ class Nodes:
             return "no leader has been elected, although all nodes are reachable"
         verb = "is" if len(silent) == 1 else "are"
         return (
-            f"no leader, and {len(silent)} of {len(self._names)} nodes {verb} unreachable"
-            f" ({', '.join(silent)})"
+            f"the cluster has no leader, and {len(silent)} of {len(self._names)} nodes {verb}"
+            f" unreachable ({', '.join(silent)})"
         )
 
     def _answers(self, address: Place) -> bool:
@@ -177,7 +181,7 @@ class Nodes:
 
 
 def _members(info: dict[str, Any]) -> dict[Place, dict[str, Any]]:
-    """Extract the peer entries from a node's INFO raft output, keyed by address."""
+    """Return the peers listed in a node's `INFO raft` output, keyed by address."""
     rows = [row for row in info.values() if isinstance(row, dict) and "addr" in row]
     return {(row["addr"], row["port"]): row for row in rows}
 

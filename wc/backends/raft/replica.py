@@ -25,7 +25,7 @@ POLL_SECONDS = 0.1
 
 
 class RaftPipeline(GuardedPipeline):
-    """A pipeline that sends each attempt to the current leader."""
+    """A pipeline that sends its commands to the leader and retries if the leader changes."""
 
     nodes: Nodes
 
@@ -54,7 +54,7 @@ class RaftRedis(GuardedRedis):
     def unguarded(self) -> NodeClient:  # type: ignore[override]
         """A client for the leader that bypasses the circuit breaker and error handling.
 
-        Use it only inside a call that already has this protection.
+        Use it only inside a call that has already passed through the circuit breaker.
         """
         return self.nodes.leader
 
@@ -68,7 +68,10 @@ class RaftRedis(GuardedRedis):
 
 
 class RaftJobRegistry(JobRegistry):
-    """A job registry in which idle workers poll a counter, because RedisRaft has no streams."""
+    """The job registry for RedisRaft.
+
+    RedisRaft does not support streams, so idle workers poll a counter to detect new work.
+    """
 
     def _wake(self, client: Any, job: str) -> None:  # noqa: ARG002
         client.incr(keys.WAKE)

@@ -1,1 +1,1 @@
-"""The backend for a standalone Redis server. The other backends extend it. Runs on hosts."""
+"""The backend for a standalone Redis server, which the other backends extend. Runs on hosts."""

@@ -36,9 +36,9 @@ def unsaved_changes(client: redis.Redis) -> int:
 def save(client: redis.Redis) -> BackgroundSave:
     """Save a snapshot of the current data.
 
-    First wait for any save or append-only file rewrite that is already running, because it may not
-    include the latest changes. Raises Unavailable if Redis exits during the save, or Rejected if it
-    cannot fork.
+    If Redis is already saving or rewriting its append-only file, wait for it to finish and then
+    start a new save, so that the latest changes are included. Raises Unavailable if Redis exits
+    during the save, or Rejected if it cannot fork.
     """
     while (before := _persistence(client))["rdb_bgsave_in_progress"] or before[
         "aof_rewrite_in_progress"

@@ -44,7 +44,7 @@ class Packer(HiredisRespSerializer):
 
 
 class GuardedPipeline(Pipeline):
-    """A pipeline that is sent as a single guarded round trip."""
+    """A pipeline that passes through the guard function once, rather than once per command."""
 
     guard: Guard
 

@@ -43,11 +43,11 @@ class Library:
 
     @property
     def source(self) -> str:
-        """The library's Lua source, with the version function appended."""
+        """The library's Lua source, including the function that identifies its version."""
         return f"{self._text}\nregister_reader('wc_v_{self.version}', function() return 1 end)\n"
 
     def load(self, client: redis.Redis) -> bool:
-        """Load the library unless the server already has this version. Return True if loaded."""
+        """Load the library and return True, or return False if this version is already loaded."""
         if loaded_version(client) == self.version:
             return False
         client.function_load(self.source, replace=True)

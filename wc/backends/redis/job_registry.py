@@ -1,4 +1,4 @@
-"""The job registry, which stores job specs, the set of open jobs and a wake-up stream in Redis."""
+"""Keep track of jobs in Redis, and notify idle workers when there is new work."""
 
 from __future__ import annotations
 
@@ -79,11 +79,11 @@ class JobRegistry:
         return _read({name: text for name, text, gone in rows if text is not None and gone is None})
 
     def jobs(self) -> list[JobSpec]:
-        """Return all jobs that this version can read, oldest first."""
+        """Return all jobs that this version of faultline can read, oldest first."""
         return _read(self._texts())
 
     def unreadable(self) -> dict[str, str]:
-        """Return an error message for each job whose spec this version cannot read."""
+        """Return an error message for each job that this version of faultline cannot read."""
         return _parse(self._texts())[1]
 
     def _texts(self) -> dict[bytes, bytes]:
@@ -108,7 +108,7 @@ class JobRegistry:
             self._redis.hset(keys.DELETED, name, json.dumps(sorted(origins)))
 
     def purge(self, tombstones: Tombstones) -> None:
-        """Remove all keys that belong to deleted jobs, including any recreated by late writes."""
+        """Remove all keys that belong to deleted jobs, even keys written after the deletion."""
         # Deleting keys that do not exist does not trigger a checkpoint. Avoid a transaction,
         # because Redis refuses to queue one when it is out of memory.
         for batch in batches(list(tombstones.items()), BATCH_JOBS):
@@ -129,9 +129,10 @@ class JobRegistry:
         return [sum(size or 0 for size in islice(sizes, len(keys))) for keys in names]
 
     def wait(self, seconds: float, since: bytes) -> bytes:
-        """Wait up to ``seconds`` for a wake-up newer than ``since``, and return the latest ID.
+        """Wait up to ``seconds`` to be notified of new work, and return the latest notification ID.
 
-        Pass that ID to the next call so that no wake-up is missed. Use b"0" for the first call.
+        Pass that ID as ``since`` in the next call so that no notification is missed. Use b"0" for
+        the first call.
         """
         reply = self._redis.xread({keys.WAKE: since}, block=max(1, int(seconds * 1000)))
         return reply[0][1][-1][0] if reply else since

@@ -25,7 +25,7 @@ GROUP = "workers"
 
 
 def entries_of(tasks: str) -> str:
-    """Return the key of the hash that holds the entries for a sorted-set queue."""
+    """Return the name of the Redis hash in which a sorted-set queue stores its entries."""
     return tasks.replace(":tasks:", ":entries:", 1)
 
 
@@ -126,7 +126,7 @@ class JobKeys:
     # Temporary keys.
 
     def publishing(self, publisher: str) -> str:
-        """Return the key of the temporary sorted set that a publisher fills and then renames."""
+        """Return the temporary key under which ``publisher`` builds a new sorted set of counts."""
         return self._key("publishing", publisher)
 
     def staged(self, origin: str) -> str:

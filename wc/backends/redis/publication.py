@@ -97,7 +97,10 @@ def counts(
 
 
 def read(client: redis.Redis, keys: JobKeys) -> Iterator[tuple[str, int | float]]:
-    """Yield every published word and its count. Scores are doubles, which are exact up to 2^53."""
+    """Yield every published word and its count.
+
+    Redis stores the counts as doubles, so they are exact only up to 2^53.
+    """
     reader: Any = client
     start = 0
     while rows := reader.zrange(keys.counts, start, start + READ_ROWS - 1, withscores=True):

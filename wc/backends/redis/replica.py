@@ -146,15 +146,15 @@ class Replica:
         return JobRegistry(self.client)
 
     def server(self) -> dict[str, Any]:
-        """Return the server's INFO."""
+        """Return the output of the Redis INFO command."""
         info: Any = self.client.info()
         return dict(info)
 
     def version(self) -> tuple[Any, ...]:
         """Return a token that changes whenever the replica is written to.
 
-        The token is derived from Redis's save statistics, which can hide a write if Redis saves
-        twice within a second. As a safeguard, the token also changes once a minute.
+        The token is derived from Redis's save statistics, so a write can go unnoticed if Redis
+        saves twice within a second. As a safeguard, the token also changes once a minute.
         """
         info = self.server()
         fields = ("run_id", "rdb_saves", "rdb_last_save_time", "rdb_changes_since_last_save")
@@ -163,10 +163,10 @@ class Replica:
     def servers(self) -> list[dict[str, Any]]:
         """Describe the servers behind this replica, or return [] if there is only one.
 
-        This never raises. Each server is a dict with these keys:
+        This method never raises an exception. Each server is a dict with these keys:
 
         - "host": the host name.
-        - "role": primary, replica or away, or unknown if the primary is unreachable.
+        - "role": "primary", "replica" or "away", or "unknown" if the primary is unreachable.
         - "lag": the replication lag in bytes, or None.
         - "sentinel": True if the host's Sentinel is responding.
         """
@@ -187,7 +187,7 @@ class Replica:
         return self._breaker.open_for()
 
     def failure_reason(self) -> str:
-        """Return the replica's current or most recent error, or an empty string if healthy."""
+        """Return the replica's most recent error, or an empty string if the replica is healthy."""
         recent = time.monotonic() - self._refused_at < REFUSAL_SECONDS
         return self._breaker.reason or (self._refusal if recent else "")
 
@@ -203,7 +203,7 @@ class Replica:
         return min(self._round_trips)
 
     def check(self) -> None:
-        """Ping the replica to detect a failure before a real call runs into it."""
+        """Ping the replica so that a failure is detected early."""
         if not self._breaker.closed:
             return
         try:

@@ -57,7 +57,10 @@ class ResultStore:
     def _commit_commands(
         self, origin: str, commits: Iterable[Commit], settle: bool
     ) -> list[tuple[Any, ...]]:
-        """Build an HSETNX command for each large delta, followed by the wc_commit call."""
+        """Build the Redis commands that commit a batch of splits.
+
+        Large deltas are stored with separate HSETNX commands before ``wc_commit`` is called.
+        """
         keys = self.keys
         args: list[Any] = [origin]
         commands: list[tuple[Any, ...]] = []
@@ -82,9 +85,9 @@ class ResultStore:
         return increments.commit(self._redis, self.keys, origin, commits, settle=settle)
 
     def increment(self, counts: Iterable[tuple[str, int]]) -> None:
-        """Increment counts in the sorted set, using one round trip.
+        """Add ``counts`` to the published totals in one round trip.
 
-        Unlike every other call, this is neither atomic nor idempotent. Retrying it adds the counts
+        Unlike the other methods, this is neither atomic nor idempotent. Retrying it adds the counts
         again.
         """
         increments.add(self._redis, self.keys, counts)
@@ -149,11 +152,10 @@ class ResultStore:
         return dots, digest.decode() if digest else NO_DIGEST
 
     def archived(self, origin: str) -> tuple[int, str]:
-        """Return (n, digest), where splits 1 to n from ``origin`` are archived on this host.
+        """Return how many of host ``origin``'s splits are archived here, and their digest.
 
-        The digest covers the same splits, and this host no longer needs their individual counts. n
-        is the position recorded by ``note_archived`` or the last compacted split, whichever is
-        higher.
+        A result of n means that this host no longer needs the individual counts of splits 1 to n.
+        Compacted splits count as archived, even if ``note_archived`` has not recorded them.
         """
         notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
         return max(map(_through, notes))
@@ -219,7 +221,7 @@ class ResultStore:
         return sorted(map(int, self._redis.hkeys(self.keys.deltas(origin))))
 
     def trim(self, origin: str, seqs: Sequence[int]) -> None:
-        """Delete the individual counts of each given split that has already been compacted."""
+        """Delete the individual counts of the given splits, provided they have been compacted."""
         names = self.keys.results(origin)
         for start in range(0, len(seqs), TRIM_DOTS):
             batch = seqs[start : start + TRIM_DOTS]
@@ -243,14 +245,14 @@ class ResultStore:
         self._redis.fcall("wc_seal", 1, self.keys.manifest, *args)
 
     def keep_manifest(self, origin: str, revision: int, packed: bytes) -> None:
-        """Store a copy of a host's input file list, unless the stored copy is at least as new."""
+        """Store a copy of a host's input file list, replacing only an older revision."""
         self._redis.fcall("wc_keep", 1, self.keys.files, origin, revision, packed)
 
     def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
         """Record splits that failed on another replica.
 
-        ``dead`` maps sequence numbers to errors. A split is skipped if this replica already has an
-        outcome for it.
+        ``dead`` maps sequence numbers to errors. A split is skipped if it has already been
+        committed, retracted or marked as failed on this replica.
         """
         keys = self.keys
         args: list[Any] = [origin]
@@ -270,11 +272,11 @@ class ResultStore:
         return int(self._redis.fcall("wc_revive", len(names), *names, origin, attempt))
 
     def keep_window(self, number: int, window: str) -> None:
-        """Store the counts of a stream's window (wc/stream/windows.py), as JSON."""
+        """Store the word counts for one time window of a stream (see wc/stream/windows.py)."""
         self._redis.hset(self.keys.windows, number, window)
 
     def windows(self) -> dict[int, Any]:
-        """Return the stored windows, keyed by window number."""
+        """Return a stream's stored time windows, keyed by window number."""
         raw = self._redis.hgetall(self.keys.windows)
         return {int(number): json.loads(window) for number, window in raw.items()}
 
@@ -362,9 +364,10 @@ class ResultStore:
         return self._hmget(self.keys.deltas(origin), seqs)
 
     def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        """Return the counts to subtract from the compacted totals for each retracted split.
+        """Return the packed counts of retracted splits that the compacted totals still include.
 
-        An entry is None if those totals do not include the split.
+        These counts must be subtracted from the totals. The list contains None for any other split
+        in ``seqs``.
         """
         found = self._hmget(self.keys.negatives(origin), seqs)
         return [stored and compressed.expand(stored) for stored in found]
@@ -402,7 +405,7 @@ class ResultStore:
         return {dot.decode(): json.loads(error) for dot, error in raw.items()}
 
     def latencies(self) -> list[float]:
-        """Return enqueue-to-commit latencies in seconds for recent splits queued on this host."""
+        """Return how long this host's recent splits took, in seconds, from queuing to commit."""
         return [float(value) for value in self._redis.lrange(self.keys.latency, 0, -1)]
 
     def publish(
@@ -411,31 +414,30 @@ class ResultStore:
         """Atomically replace the published counts with the most frequent words in ``tally``.
 
         ``limit`` is the number of words to publish, or 0 for all of them. ``state`` is the digest
-        of the splits that the tally includes. It is stored along with the number of words
-        published. ``publisher`` identifies the caller. If the tally has already been truncated,
-        pass the original number of words as ``distinct``.
+        of the splits in the tally, and ``publisher`` identifies the caller. If the tally has
+        already been truncated, pass the original number of words as ``distinct``.
         """
         return publication.publish(self._redis, self.keys, publisher, tally, state, limit, distinct)
 
     def note_published(self, state: str) -> Extent:
-        """Record that the published counts include all splits covered by the digest ``state``.
+        """Mark the published counts as up to date with the digest ``state``.
 
         This is for jobs whose commits update the published counts directly.
         """
         return publication.note(self._redis, self.keys, state)
 
     def extent(self) -> Extent | None:
-        """Return how much of the result is published.
+        """Return how much of the job's result has been published.
 
-        Return None if nothing has been published or if an older version published it.
+        Return None if the result is unpublished or was published by an older version of faultline.
         """
         return self.published_counts([])[0]
 
     def published_counts(self, words: Sequence[str]) -> tuple[Extent | None, list[int | None]]:
-        """Return how much of the result is published, and the published count of each word.
+        """Look up ``words`` in the published result.
 
-        Both are read in a single transaction. The count is None for a word that has not been
-        published.
+        Return the result's Extent and the count of each word, both read in a single transaction.
+        The count is None for a word that has not been published.
         """
         return publication.counts(self._redis, self.keys, words)
 
@@ -452,7 +454,7 @@ class ResultStore:
         return [(word.decode(), int(count)) for word, count in rows]
 
     def published(self) -> Iterator[tuple[str, int | float]]:
-        """Yield all published words and counts. Fractional scores are returned as floats."""
+        """Yield every published word and its count. A non-integer count is yielded as a float."""
         return publication.read(self._redis, self.keys)
 
     def offer_sum(self, state: str, packed: bytes, distinct: int) -> None:
@@ -488,6 +490,6 @@ class ResultStore:
 
 
 def _through(note: bytes | None) -> tuple[int, str]:
-    """Parse a "THROUGH DIGEST" value into a sequence number and a digest."""
+    """Parse a sequence number and a digest that are separated by a space."""
     through, digest = note.decode().split() if note else ("0", NO_DIGEST)
     return int(through), digest

@@ -37,7 +37,7 @@ def changed_settings(client: redis.Redis, path: Path) -> dict[str, str]:
 
 
 def changed_users(client: redis.Redis) -> list[str]:
-    """Return the users that differ between the server and its ACL file."""
+    """Return the Redis users whose current settings do not match the ACL file."""
     settings: Any = client.config_get("aclfile")
     path = next(map(_text, settings.values()), "")
     lines = [line.split() for line in Path(path).read_text().splitlines()] if path else []
@@ -56,7 +56,10 @@ def changed_users(client: redis.Redis) -> list[str]:
 
 
 def changed(client: redis.Redis, path: Path) -> list[str]:
-    """Return the names of changed settings, and "user NAME" for each changed user."""
+    """List the Redis settings and users that were changed at run time.
+
+    Users are listed as "user NAME".
+    """
     return [*changed_settings(client, path), *(f"user {name}" for name in changed_users(client))]
 
 

@@ -1,4 +1,4 @@
-"""Let the driver that adds up a job's counts share the totals with the other drivers.
+"""Share a job's total word counts between drivers, so that only one has to compute them.
 
 The totals are stored in chunks, in a Redis hash that expires automatically.
 """
@@ -14,7 +14,10 @@ PIECE_BYTES = 4 << 20
 
 
 def write(client: Any, key: str, state: str, packed: bytes, distinct: int) -> None:
-    """Implement ResultStore.offer_sum, writing ``state`` last so partial sums are never used."""
+    """Implement ResultStore.offer_sum.
+
+    ``state`` is written last, so that readers never use partially written totals.
+    """
     client.unlink(key)
     whole = memoryview(packed)
     starts = range(0, len(packed), PIECE_BYTES)

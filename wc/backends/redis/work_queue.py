@@ -40,8 +40,8 @@ class WorkQueue:
     def enqueue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
         """Enqueue (sequence number, split) pairs and return how many were added.
 
-        The pairs must be in ascending order. A split is added only if its number is higher than any
-        enqueued before.
+        The pairs must be in ascending order. A split is added only if its sequence number is the
+        highest so far.
         """
         args: list[Any] = [origin]
         for seq, split in splits:
@@ -58,7 +58,7 @@ class WorkQueue:
         return int(self._redis.fcall("wc_inject", len(names), *names, *args))
 
     def take_latencies(self) -> Latencies:
-        """Return the latencies of the inputs committed here since the last call."""
+        """Return and reset this replica's latency histograms for the stream."""
         pipe = self._redis.pipeline(transaction=True)
         pipe.hgetall(self.keys.histogram)
         pipe.unlink(self.keys.histogram)
@@ -170,8 +170,8 @@ class WorkQueue:
         """Record why a split failed, and return True if the failure is permanent.
 
         A failure is permanent if ``final`` is set or the split has been delivered
-        ``max_deliveries`` times. Return False if the split will be retried or already has an
-        outcome.
+        ``max_deliveries`` times. Return False if the split will be retried or no longer needs to be
+        counted.
 
         ``others`` lists hosts where the split might still succeed. Those hosts can claim it
         immediately, and the failure becomes permanent only after the split has failed on all of

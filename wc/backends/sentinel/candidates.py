@@ -32,7 +32,7 @@ GRACE_FACTOR = 5.0
 
 
 def script(config: Path) -> str:
-    """Return a Sentinel notification script that runs this module if no replica is eligible."""
+    """Return the script that Sentinel uses to run this module when it cannot promote a replica."""
     isolated = ["-I"] if sys.flags.isolated else []
     command = [sys.executable, *isolated, "-m", __name__, "--config", str(config.absolute())]
     return f'#!/bin/sh\n[ "$1" != {NO_CANDIDATE_EVENT} ] || exec {shlex.join(command)}\n'
@@ -51,7 +51,7 @@ def readmit(setup: Setup, secret: str) -> None:
 
 
 def _reset_link(server: ReplicaAddress, secret: str) -> bool:
-    """Point a disconnected replica at its primary again, and return True if it was reset."""
+    """Reset a disconnected replica's link to its primary. Return True if the link was reset."""
     connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
     with redis.Redis(server.host, server.port, **connection_options) as client:
         try:

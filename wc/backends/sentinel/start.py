@@ -1,16 +1,17 @@
 """Start a host's Redis server or Sentinel with the correct role in `wait` mode.
 
-Both programs rewrite their configuration to record the current primary, so the live file is kept
-separate from the provisioned one. At each start, this program regenerates the live file from the
-provisioned file and the Sentinels' current state.
+Redis and Sentinel both rewrite their configuration files to record the current primary, so each
+uses a working copy of the provisioned file. At each start, this module regenerates the copy from
+the provisioned file and the Sentinels' current state.
 
-A crashed primary may have lost acknowledged writes, or everything if its files were deleted. If it
-resumed as the primary, its replicas would discard that data too. It therefore waits for the
-Sentinels to promote another server and becomes a replica of that server. It only resumes as the
-primary if no other server has data, or if it has data and no other server gets promoted.
+A crashed primary may have lost some or all of its data. If it resumed as the primary, its replicas
+would discard that data too. It therefore waits for the Sentinels to promote another server, and
+then starts as a replica. It resumes as the primary only if no other server has data, or if it still
+has data and no other server is promoted.
 
-Similarly, a replica that crashed before saving anything waits for a primary as long as another
-server has data. Otherwise, the Sentinels could promote the empty replica and wipe the others.
+Similarly, if a replica is empty after a crash and another server has data, the replica waits for a
+primary before starting. Otherwise, the Sentinels could promote the empty replica and wipe the other
+servers.
 """
 
 from __future__ import annotations
@@ -138,13 +139,14 @@ def _waiting_message(patience: float | None, keys: dict[str, int], others: list[
     """
     if patience is not None:
         return (
-            f"this server was the primary and may have lost writes, waiting up to {patience:g} s"
-            " for the Sentinels to promote another server"
+            "this server was the primary and may have lost writes, so it will wait up to"
+            f" {patience:g} s for the Sentinels to promote another server"
         )
     if full := [name for name in others if keys.get(name)]:
-        return f"this server has no data, waiting for the Sentinels to promote {' or '.join(full)}"
+        candidates = " or ".join(full)
+        return f"this server has no data and is waiting for the Sentinels to promote {candidates}"
     silent = [name for name in others if name not in keys]
-    return f"this server has no data, waiting for {' and '.join(silent)}, which may have a copy"
+    return f"this server is empty and is waiting for {' and '.join(silent)}, which may have data"
 
 
 def _has_data(setup: Setup) -> bool:
@@ -153,7 +155,10 @@ def _has_data(setup: Setup) -> bool:
 
 
 def _named(setup: Setup, secret: str) -> ReplicaAddress:
-    """Ask the Sentinels for the primary, falling back to the last known one or the first host."""
+    """Ask the Sentinels which server is the primary.
+
+    Fall back to the last known primary or, failing that, the first host.
+    """
     states = sentinels.states(setup.sentinels, setup.service, USER, secret)
     place = sentinels.primary(states) or _remembered(setup)
     return next((s for s in setup.servers if (s.host, s.port) == place), setup.servers[0])

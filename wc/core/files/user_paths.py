@@ -80,7 +80,7 @@ def unescape(text: str) -> str:
 
 
 def is_literal(text: str) -> bool:
-    """Return True if a glob can match only one path, ``unescape(text)``."""
+    """Return True if a glob has no wildcards, and so can match only one path."""
     return all(map(ESCAPED.fullmatch, MAGIC.findall(text)))
 
 

@@ -7,7 +7,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 
 class BackgroundCall:
-    """Runs one call at a time. Exceptions are re-raised by the next ``run`` or ``wait``."""
+    """Runs functions in a background thread, one at a time.
+
+    If a function raises an exception, the next call to ``run`` or ``wait`` re-raises it.
+    """
 
     def __init__(self, name: str) -> None:
         self._pool = ThreadPoolExecutor(1, thread_name_prefix=name)
