@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
 
 from provision.reporting.exit_codes import DONE, FAILED, UNKNOWN, Declined, UsageError, exit_code
 from provision.reporting.output import print_json, print_text
 from provision.reporting.result import Listener, Result, Verbatim
+
+if TYPE_CHECKING:
+    from rich.status import Status
 
 AnyResult = Result[Mapping[str, object]]
 
@@ -30,6 +35,8 @@ class Printer(Listener):
     def __init__(self, *, as_json: bool = False) -> None:
         self.out, self.is_person = sys.stderr if as_json else sys.stdout, not as_json
         self._shown: object = None
+        self._spinner: Status | None = None
+        self._lock = threading.Lock()
 
     def run(self, operation: Callable[[Listener], AnyResult]) -> int:
         """Call an operation, print its result or its error, and return the exit code."""
@@ -43,7 +50,12 @@ class Printer(Listener):
         return exit_code(shown, as_json=not self.is_person)
 
     def say(self, text: str) -> None:
-        print_text(text, self.out)
+        with self._lock:
+            if self._spinner:  # otherwise the text would continue on the spinner's line
+                self._spinner.stop()
+            print_text(text, self.out)
+            if self._spinner:
+                self._spinner.start()
 
     def warn(self, text: str) -> None:
         print_text(text, sys.stderr)
@@ -84,7 +96,12 @@ class Printer(Listener):
             from rich.console import Console  # noqa: PLC0415 - as above
 
             with Console(file=out, highlight=False, markup=False).status("") as live:
-                yield live.update
+                outer, self._spinner = self._spinner, live
+                try:
+                    yield live.update
+                finally:
+                    with self._lock:
+                        self._spinner = outer
             return
         printed = time.monotonic()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import pty
 import subprocess
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from provision.reporting.output import folded, print_text
+from provision.reporting.printer import Printer
 from tests.netns import CHECKOUT
 
 LINE = (
@@ -75,3 +77,22 @@ def test_what_the_locale_lacks_is_escaped(encoding: str, word: bytes) -> None:
     )
     assert word + rb"\u738b" in printed
     assert printed.endswith(b"/in/\xff\\u738b\n")
+
+
+def test_a_suggested_command_stays_on_one_line():
+    assert folded("Run `fab heal --all` now.", 18) == "Run\n`fab heal --all`\nnow."
+
+
+def test_the_spinner_is_erased_before_a_line_is_printed(monkeypatch):
+    class Terminal(io.StringIO):
+        def isatty(self):
+            return True
+
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr(sys, "stdout", terminal := Terminal())
+    monkeypatch.setattr(sys, "stderr", terminal)
+    printer = Printer()
+    with printer.activity() as show:
+        show("grading")
+        printer.say("correct")
+    assert "\x1b[2Kcorrect\n" in terminal.getvalue()
