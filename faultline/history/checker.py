@@ -113,7 +113,9 @@ def _check_keys(
         if error is None:
             continue
         if is_set not in asked:
-            unknown[is_set, name] = f"{name} was excluded from this check, but is {error!r}"
+            unknown[is_set, name] = (
+                f"{name} was excluded from this check, but its verdict is {error!r}"
+            )
         elif error.verdict == INVALID:
             return error, {}
         else:

@@ -58,7 +58,11 @@ def check_set(name: str, operations: Sequence[Operation]) -> Verdict | None:
                 return Verdict(INVALID, reason, (firsts[0], one), lost=tuple(firsts))
         for text in elements:
             known.setdefault(text, one)
-    return None if finals else Verdict(UNKNOWN, f"{name} was not read after its last add")
+    return (
+        None
+        if finals
+        else Verdict(UNKNOWN, f"{name} was not read after the last element was added")
+    )
 
 
 def _surplus(

@@ -90,7 +90,7 @@ WAITED = replace(done(2, "write", "late", UNKNOWN), ended=4)
         (
             SOUND + LOST_SET,
             {"kinds": REGISTERS},
-            "s was excluded from this check, but is invalid: s lost 1",
+            "s was excluded from this check, but its verdict is invalid: s lost 1",
         ),
         (GOOD_SET, {"kinds": REGISTERS}, "no write, read or swap"),
         ([replace(one, began=1, ended=1) for one in SOUND], {}, "the same timestamp"),

@@ -132,7 +132,7 @@ def test_sets_keep_what_was_added() -> None:
         " and contains 1 unacknowledged element"
     )
     assert judged(set(range(9))) == "invalid: orders contains 8, which had not been added"
-    assert judged(None) == "unknown: orders was not read after its last add"
+    assert judged(None) == "unknown: orders was not read after the last element was added"
     assert judged(None, elements=range(0)) == "unknown: there was nothing to compare"
 
 

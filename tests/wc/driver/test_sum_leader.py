@@ -182,7 +182,7 @@ def test_how_long_a_sum_is_waited_for(servers: Cluster, monkeypatch: pytest.Monk
         client.hset(keys.REGISTRY, "waited", "{}")
         client.sadd(keys.OPEN, "waited")
         assert not made.sums[name].is_late(STATE)
-        monkeypatch.setattr(made.sums[name]._patience, "_seconds", 0.0)
+        monkeypatch.setattr(made.sums[name]._leader_stall, "_seconds", 0.0)
         assert made.sums[name].is_late(STATE)
         # Anew after each sign that it works on the sum
         monkeypatch.setattr(sum_leader, "BEAT_SECONDS", 0.01)
