@@ -132,7 +132,7 @@ class LastingInjection(Injection[Begun]):
 
 def heal_hint(seconds: float, command: str) -> str:
     """Return the message that says when a fault expires and how to heal it early."""
-    return f"Heals automatically after {seconds:g} s. Run `fab {command}` to end it now."
+    return f"The fault expires in {seconds:g} s. Run `fab {command}` to end it now."
 
 
 def entry(order: StartFault, host: str) -> Lasting:

@@ -32,7 +32,7 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     if text := missing_text(job.missing):
         report.say(f"The replicas of {job.name} still differ:\n  {text}")
         if job.manual_repair:
-            report.say("Run `fab read-repair` to reconcile the replicas.")
+            report.say("Run `fab read-repair` to reconcile them.")
         else:
             report.say(
                 "The replicas will converge automatically. Run `fab read-repair` to repair them"

@@ -1,1 +1,1 @@
-"""Job specifications and on-disk job state, used by both hosts and the controller."""
+"""Job specifications and on-disk job state, used by the controller and the hosts."""

@@ -38,7 +38,7 @@ class Stopped:
 
 
 class Writes:
-    """Controls when the workers' Redis writes run, so that a commit can be interrupted.
+    """Delays the workers' writes to Redis, so that a commit can be interrupted.
 
     See `Outcome` for the meaning of ``single_write``.
     """

@@ -140,7 +140,7 @@ def test_lost_counts_are_told(servers: Cluster) -> None:
     for check in (True, False):
         converged, told = repair(check=check)
         assert not converged
-        assert "2 splits are missing from every" in told
+        assert "No reachable replica has the counts for 2 splits" in told
     # If a key has a wrong type; expect to be told which, and what to do
     servers.client("h3").unlink(deltas)
     servers.client("h3").sadd(deltas, "odd")

@@ -1,1 +1,1 @@
-"""Helpers for paths, URLs and durable files, used by both hosts and the controller."""
+"""Helpers for paths, URLs and durable files, used by the controller and the hosts."""
