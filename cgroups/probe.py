@@ -40,7 +40,10 @@ class Measurement:
 
 
 def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
-    """Measure the group for `seconds` of wall-clock time. Raises GroupError."""
+    """Measure the group for `seconds` of wall-clock time.
+
+    Raises GroupError if a cgroup operation fails.
+    """
     cores = os.cpu_count() or 1
     limit = tree.limit(group)
     count = cores if limit is None else min(cores, math.ceil(limit / 100))

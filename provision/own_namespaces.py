@@ -109,17 +109,22 @@ def enter_unless_root() -> None:
 
 
 def require() -> None:
-    """Create the namespaces for rootless mode, unless running as root. Raises NoNamespaces."""
+    """Create the namespaces for rootless mode, unless running as root.
+
+    Raises NoNamespaces if the namespaces cannot be created on this machine.
+    """
     if os.geteuid() != 0:
         with _in_use(folder()):
             _holder(folder())
 
 
 def enter() -> None:
-    """Enter the namespaces for rootless mode and become root inside them. Raises NoNamespaces.
+    """Enter the namespaces for rootless mode and become root inside them.
 
     This forks and returns only in the child. The parent forwards signals, waits for the child and
     exits with the same code.
+
+    Raises NoNamespaces if the namespaces cannot be created or joined.
     """
     own = folder()
     with _in_use(own) as lock:

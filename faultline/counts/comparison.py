@@ -81,10 +81,12 @@ def verify(
     report: Callable[[str], None],
     without: Sequence[str] = (),
 ) -> Verdict:
-    """Verify a job and return the verdict. Raises JobError.
+    """Verify a job and return the verdict.
 
     ``without`` lists hosts that are permanently lost. Another host recounts their files. ``report``
     is called with progress messages.
+
+    Raises JobError if the job cannot be found.
     """
     spec = require(cluster, name)
     answer: Verdict = {
@@ -219,10 +221,12 @@ def _recount_job(
     hosts: Sequence[Host],
     files: ExitStack,
 ) -> _Recount:
-    """Recount a job's input. Raises HostError.
+    """Recount a job's input.
 
     Local hosts share the same files and cores, so the first host does the whole recount. Using more
     hosts would waste memory, because each would hold its own copy of most words.
+
+    Raises HostError if a host is unreachable or its recount fails.
     """
     if cluster.inventory.cluster.connection in LOCAL:
         table = files.enter_context(host_file(cluster, hosts[0], "recount"))
@@ -242,7 +246,10 @@ def recount(
     report: Callable[[str, int], None],
     hosts: Sequence[Host],
 ) -> Counter[str]:
-    """Count the words in a job's input on the given hosts. Raises HostError."""
+    """Count the words in a job's input on the given hosts.
+
+    Raises HostError if a host is unreachable or its recount fails.
+    """
     # Each origin recounts its own files. The first host covers any origin that is not in `hosts`.
     names = {host.name for host in hosts}
     shares = {

@@ -90,7 +90,11 @@ def _summary(result: Result) -> list[str]:
 
 
 def _select(name: str) -> Experiment:
-    """Look up a built-in experiment, or load one from a .py file. Raises CommandError."""
+    """Look up a built-in experiment, or load one from a .py file.
+
+    Raises CommandError if the name is unknown, the file cannot be loaded, or the loaded experiment
+    has the same name as a built-in one.
+    """
     declared = all_experiments()
     if name.endswith(".py"):
         experiment = custom.load(name)

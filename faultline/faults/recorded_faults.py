@@ -28,8 +28,9 @@ class Exit(TypedDict):
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were active on a host at or after the Unix time ``since``.
 
-    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended". Raises
-    ConnectorError.
+    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended".
+
+    Raises ConnectorError if the records cannot be fetched from the host.
     """
     lines = _read(connector, folder, "faults")
     return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
@@ -38,7 +39,9 @@ def history(connector: Connector, folder: str, since: float) -> list[dict[str, A
 def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
     """List the unexpected program exits on a host at or after ``since``, oldest first.
 
-    Exits during a fill-disk fault are attributed to that fault and left out. Raises ConnectorError.
+    Exits during a fill-disk fault are attributed to that fault and left out.
+
+    Raises ConnectorError if the records cannot be fetched from the host.
     """
     recent = (one for one in parse(_read(connector, folder, "exits")) if one["at"] >= since)
     found = [cast(Exit, {"host": connector.host.name} | one) for one in recent]

@@ -45,7 +45,10 @@ class SandboxUnavailable(CommandError):
 def run(
     submission: Path, data: Path, task: Task, environment: Environment | None = None
 ) -> Outcome:
-    """Run a submission in a new sandbox, on the files in ``data``. Raises CommandError."""
+    """Run a submission in a new sandbox, on the files in ``data``.
+
+    Raises CommandError if the sandbox or its environment cannot be set up.
+    """
     if not shutil.which("bwrap"):
         remedy = system_programs.remedy_here(["bwrap"])
         raise SandboxUnavailable(f"The sandbox requires bwrap, which is not installed. {remedy}")

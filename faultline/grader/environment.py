@@ -61,7 +61,9 @@ def prepare(
     """Return the environment for submissions, installing its packages on first use.
 
     Nothing is installed if ``python`` names an interpreter that already has redis-py and no
-    ``requirements`` are given. Raises UsageError.
+    ``requirements`` are given.
+
+    Raises UsageError if the environment cannot be set up or does not include redis-py.
     """
     server, release = _server()
     found = _probe(python or sys.executable)

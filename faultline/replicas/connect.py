@@ -31,7 +31,10 @@ class Place(TypedDict):
 
 
 def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Place]:
-    """Return the details for a read-only connection to a host's Redis. Raises HostError."""
+    """Return the details for a read-only connection to a host's Redis.
+
+    Raises HostError if the password file or the socket is missing on the host.
+    """
     folder = inventory.folder(target)
     place: Place = {
         "host": target.name,

@@ -121,7 +121,10 @@ def _span(operations: Sequence[Operation]) -> tuple[float, float]:
 
 
 def _logs(folder: Path) -> dict[str, str]:
-    """Read all .log files in a directory. Raises UsageError."""
+    """Read all .log files in a directory.
+
+    Raises UsageError if the directory or one of the files cannot be read.
+    """
     try:
         files = [path for path in folder.iterdir() if path.suffix == ".log"]
         return {path.name: path.read_text(errors="replace") for path in files}
@@ -130,7 +133,10 @@ def _logs(folder: Path) -> dict[str, str]:
 
 
 def _operations(file: Path) -> list[Operation]:
-    """Read the operations in a history file. Raises UsageError."""
+    """Read the operations in a history file.
+
+    Raises UsageError if the file cannot be read or contains no operations.
+    """
     try:
         operations = read(read_text(file), str(file), strict=True)
     except OSError as error:

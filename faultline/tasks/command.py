@@ -147,7 +147,7 @@ class Command:
 def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concatenate[Any, P], A]:
     """Declare a method as a command.
 
-    When called from Python, the command returns its result data or raises `Error`.
+    When called from Python, the command returns its result data. It raises `Error` if it fails.
     """
     declared = Command(body, body.__name__.replace("_", "-"), body.__doc__ or "")
 

@@ -33,7 +33,8 @@ def run(
 ) -> ShellResult:
     """Run a command as the worker user and wait for it to finish.
 
-    Raises NoServer, CommandTimedOut or ConnectionFailed.
+    Raises NoServer if no compatible fork server is available, CommandTimedOut if the command times
+    out, or ConnectionFailed if the connection is lost.
     """
     content = (stdin or "").encode()
     with unnamed_file(content) as source, unnamed_file() as output, unnamed_file() as errors:
@@ -50,7 +51,8 @@ def run(
 def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str]:
     """Yield a command's output line by line. Closing the generator kills the command.
 
-    Raises NoServer, CommandFailed or ConnectionFailed.
+    Raises NoServer if no compatible fork server is available, CommandFailed if the exit code is
+    nonzero, or ConnectionFailed if the connection is lost.
     """
     reading, writing = os.pipe()
     with ExitStack() as stack:

@@ -128,14 +128,14 @@ class Connector(ABC):
     def enter(self) -> list[str]:
         """Return the command prefix that runs a local program in the host's network.
 
-        Raises ConnectionFailed.
+        Raises ConnectionFailed if the host is remote or unreachable.
         """
         raise ConnectionFailed(f"{self.host.name} is a remote host. Use `ssh` to reach it.")
 
     def command_line(self, words: list[str]) -> list[str]:
         """Return a local command line that runs `words` on the host as root.
 
-        Raises ConnectionFailed.
+        Raises ConnectionFailed if the host cannot be reached from this machine.
         """
         return [*self.enter(), "env", "-i", f"HOME={Path.home()}", f"PATH={PATH}", *words]
 
@@ -163,8 +163,8 @@ class Connector(ABC):
         `timeout` is in seconds, and None disables it. Set `outside` if the command needs network
         access beyond the cluster, for example to download packages.
 
-        Raises ConnectionFailed or CommandTimedOut. If `check` is true, a nonzero exit code raises
-        CommandFailed.
+        Raises ConnectionFailed if the host is unreachable, CommandTimedOut if the command times
+        out, or CommandFailed if `check` is true and the exit code is nonzero.
         """
         result = self._raw(command, user, stdin, timeout, outside).decode(command)
         if check and result.exit_code != 0:

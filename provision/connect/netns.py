@@ -28,7 +28,10 @@ JOIN = (
 
 
 def enter(namespace: Path) -> None:
-    """Move this thread into the network namespace at the given path. Raises OSError."""
+    """Move this thread into the network namespace at the given path.
+
+    Raises OSError if the namespace cannot be opened or joined.
+    """
     file = os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)
     try:
         if LIBC.setns(file, CLONE_NEWNET) != 0:

@@ -1,8 +1,8 @@
 """Provisioning operations, which compare a host's facts with its desired state.
 
-Each operation yields the actions needed to reach that state, yields a NoOp if there is nothing to
-do, or raises PreconditionError. Operations have no side effects and do not read the clock, so the
-same code serves `--check`, real runs and unit tests.
+Each operation yields the actions needed to reach that state, or a NoOp if there is nothing to do.
+It raises PreconditionError if the host does not meet its requirements. Operations have no side
+effects and do not read the clock, so the same code serves `--check`, real runs and unit tests.
 """
 
 from __future__ import annotations

@@ -354,7 +354,10 @@ class Site:
         return _for_python(self._bundle(facts).name, facts)
 
     def _packages(self, facts: Facts) -> dict[str, Bundle]:
-        """Build a package bundle for each program that sets `pip`. Raises PreconditionError."""
+        """Build a package bundle for each program that sets `pip`.
+
+        Raises PreconditionError if the required wheels cannot be obtained.
+        """
         bundles = {}
         for program in (one for one in self.inventory.programs_of(self.host) if one.pip):
             try:

@@ -39,8 +39,8 @@ LARGEST, LONGEST = 1 << 40, 365 * 86400.0
 class Quantity(Generic[T_co]):
     """A parser for one kind of option value.
 
-    `parse` converts a string or raises ValueError. `allowed` is a noun phrase that completes the
-    error message "X must be ...".
+    `parse` converts a string to a value and raises ValueError if the string is invalid. `allowed`
+    is a noun phrase that completes the error message "X must be ...".
     """
 
     parse: Callable[[str], T_co]
@@ -54,7 +54,10 @@ class Quantity(Generic[T_co]):
             raise UsageError(f"{name} must be {self.allowed}, got {str(given)!r}.") from None
 
     def optional(self, name: str, given: QuantityOption, default: W) -> T_co | W:
-        """Parse an option's value, or return ``default`` if it was omitted. Raises UsageError."""
+        """Parse an option's value, or return ``default`` if it was omitted.
+
+        Raises UsageError if the value is invalid.
+        """
         return default if given is None else self.option(name, given)
 
     def or_word(self, word: str, value: W) -> Quantity[T_co | W]:

@@ -30,7 +30,10 @@ def require_regular(path: Path) -> None:
 
 
 def write(path: Path, content: bytes) -> None:
-    """Replace a file and sync it to disk, keeping its permissions. Raises UsageError or OSError."""
+    """Replace a file and sync it to disk, keeping its permissions.
+
+    Raises UsageError if the path exists but is not a regular file, or OSError if the write fails.
+    """
     require_regular(path)
     if path.is_symlink():
         with acting_as_owner(path):  # root must not write where another user's link points

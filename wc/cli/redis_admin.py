@@ -73,7 +73,10 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
 
 
 def restore(config: Config, redis_config: Path) -> dict[str, Any]:
-    """Reset Redis's settings and users to match its configuration files. Raises Unavailable."""
+    """Reset Redis's settings and users to match its configuration files.
+
+    Raises Unavailable if Redis does not respond.
+    """
     return {"restored": running_settings.restore(own_server(config, "admin").client, redis_config)}
 
 

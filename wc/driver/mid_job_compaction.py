@@ -54,7 +54,10 @@ class MidJobCompaction:
         self.has_bases_ahead = False
 
     def run_if_due(self, status: JobStatus) -> None:
-        """Run the next compaction step if it is due. Raises Unavailable or DeltaError."""
+        """Run the next compaction step if it is due.
+
+        Raises Unavailable if a replica does not respond, or DeltaError if a delta is corrupt.
+        """
         if time.monotonic() < self._step_at:
             return
         pause = STEP_SECONDS

@@ -65,7 +65,9 @@ class SumLeadership:
         """Return True if this driver should wait for the leader to add up the counts.
 
         It waits only if another host is the leader and the job is large enough to make waiting
-        worthwhile. Raises Unavailable.
+        worthwhile.
+
+        Raises Unavailable if the replica does not respond.
         """
         if self.is_leader():
             return False
@@ -98,7 +100,9 @@ class SumLeadership:
 
         ``state`` is the digest of the splits that were added up. ``limit`` is the number of words
         to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
-        there is less to sort. Raises Unavailable.
+        there is less to sort.
+
+        Raises Unavailable if the replica does not respond.
         """
         total = Sum(tally, len(tally))
         if self.is_leader() and len(self._replicas.available()) > 1:
@@ -114,8 +118,9 @@ class SumLeadership:
         """Set the shared totals to expire once other drivers have had time to read them.
 
         By default, the totals expire long after the job finishes, which triggers an extra Redis
-        checkpoint. A driver that does not read them in time computes its own totals. Raises
-        Unavailable.
+        checkpoint. A driver that does not read them in time computes its own totals.
+
+        Raises Unavailable if the replica does not respond.
         """
         self._own.job(self._job).withdraw_sum()
 

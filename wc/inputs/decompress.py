@@ -82,7 +82,10 @@ DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
 
 
 class _Content(io.RawIOBase):
-    """Reads a file made up of one or more compressed streams. Raises Damaged or OSError."""
+    """Reads a file made up of one or more compressed streams.
+
+    Raises Damaged if the data is corrupt or truncated, or OSError if the file cannot be read.
+    """
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
         self._file, self._kind = file, kind

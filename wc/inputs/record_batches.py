@@ -47,7 +47,10 @@ def record_batches(path: str, records: int) -> Iterator[tuple[int, int]]:
 
 
 def header(path: str, read_at: Callable[[int, int], bytes]) -> bytes:
-    """Return the start of a file, up to and including the header line. Raises BadRecord."""
+    """Return the start of a file, up to and including the header line.
+
+    Raises BadRecord if the header is invalid.
+    """
     return _header(path, read_at)[1]
 
 

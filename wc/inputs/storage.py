@@ -133,7 +133,10 @@ def translate_errors(url: str) -> Iterator[None]:
 
 
 def open_file(path: str) -> BinaryIO:
-    """Open a path or URL for reading. Local files are unbuffered. Raises OSError."""
+    """Open a path or URL for reading. Local files are unbuffered.
+
+    Raises OSError if the file cannot be opened.
+    """
     if not is_url(path):
         return open(path, "rb", buffering=0)
     return buffered(cast(BinaryIO, _Object(path, status(path).size)))
@@ -144,9 +147,11 @@ def buffered(file: BinaryIO) -> BinaryIO:
 
 
 def status(path: str, file: BinaryIO | int | None = None) -> Status:
-    """Return a file's current size and version. Raises OSError.
+    """Return a file's current size and version.
 
     For a local file, pass ``file`` to check an open file or descriptor instead of the path.
+
+    Raises OSError if the file is missing or inaccessible.
     """
     if not is_url(path):
         if file is not None and not isinstance(file, int):

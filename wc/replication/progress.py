@@ -45,7 +45,10 @@ class ProgressReader:
         return {"origin": self._origin, "splits": splits, "bytes": manifest.total_bytes}
 
     def read(self, store: ResultStore) -> dict[str, Any]:
-        """Read the current progress from a replica. Raises Unavailable or Rejected."""
+        """Read the current progress from a replica.
+
+        Raises Unavailable if the replica does not respond, or Rejected if it returns an error.
+        """
         status = store.status([self._origin]).origins[self._origin]
         dots = store.dot_sets(self._origin)
         # Splits dropped by a stream are retracted on the replica but not in the manifest.

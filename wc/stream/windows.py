@@ -75,7 +75,9 @@ class Windows:
         """Close every time window that has ended and has no outstanding splits.
 
         Returns True once all windows are closed and their results are stored on every reachable
-        replica. ``away`` lists the unreachable replicas. Raises Unavailable.
+        replica. ``away`` lists the unreachable replicas.
+
+        Raises Unavailable if the local replica does not respond.
         """
         if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
             return False
@@ -90,7 +92,9 @@ class Windows:
         """Close the time windows that ended before the Unix time ``until``.
 
         This is used while a stream is watching a directory. Every file that arrived before
-        ``until`` must already be in the manifest. Raises Unavailable.
+        ``until`` must already be in the manifest.
+
+        Raises Unavailable if the local replica does not respond.
         """
         now = until - self._begins
         self._length = now + self._seconds  # keep the current window open

@@ -47,7 +47,8 @@ def export(replica: Replica, job: str, out: Path) -> dict[str, Any]:
     "dots", "bytes" and "without_deltas". "dots" is the number of splits exported, including
     compacted ones. "without_deltas" lists the jobs that were skipped because they store no deltas.
 
-    Raises StateError, Unavailable or Rejected.
+    Raises StateError if a job cannot be exported or ``out`` cannot be written. Raises Unavailable
+    if the replica does not respond, or Rejected if it returns an error.
     """
     matching = _specs(replica, job)
     specs = [spec for spec in matching if spec.has_deltas]

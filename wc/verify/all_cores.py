@@ -41,7 +41,9 @@ def count(
 ) -> Counter[str]:
     """Count the words in ``files``, which is a list of (file, size) pairs.
 
-    Temporary files are written to ``folder``. Raises OSError or ValueError.
+    Temporary files are written to ``folder``.
+
+    Raises OSError if a file cannot be read or written, or ValueError if the input is malformed.
     """
     own, *others = _shares(files, tokenizer)
     done, lock = [0] * (1 + len(others)), Lock()

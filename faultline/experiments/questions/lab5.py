@@ -36,7 +36,9 @@ MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
 def state(lab: LabCluster, host: str, job: str) -> PNCounter:
     """Export a job's state from a host's replica and return it as a `PNCounter`.
 
-    The job must not have any compacted or retracted splits. Raises CommandError or StateError.
+    The job must not have any compacted or retracted splits.
+
+    Raises CommandError if the export fails, or StateError if the exported file cannot be read.
     """
     file = lab.folder / "state.sqlite"
     lab.fab("merge-counters", "--export", host, "--job", job, "--file", str(file))

@@ -62,7 +62,10 @@ def slow(
 def _limits(
     fault: LastingInjection, cpu: QuantityOption, to: QuantityOption
 ) -> dict[Target, float]:
-    """Return each target's limit as a percentage of one core. Raises UsageError."""
+    """Return each target's limit as a percentage of one core.
+
+    Raises UsageError if the value is invalid, or if both or neither of --cpu and --to are given.
+    """
     if (cpu is None) == (to is None):
         raise UsageError(
             "Specify exactly one of --cpu and --to. For example, --cpu 50 allows 50% of one core,"

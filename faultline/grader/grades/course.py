@@ -31,7 +31,10 @@ def grade_folder(
     """Grade the submissions in a directory or archive and return the results.
 
     Stored runs are normally reused. However, if all runs are complete and grades.csv is up to date,
-    we assume that the user wants to regrade everything from scratch. Raises CommandError.
+    we assume that the user wants to regrade everything from scratch.
+
+    Raises CommandError if the submissions cannot be found or the grading environment cannot be set
+    up.
     """
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:

@@ -39,7 +39,10 @@ class CannotUnpack(Exception):
 
 
 def unpack(archive: Path, folder: Path, limit: int) -> int:
-    """Unpack an archive and return its unpacked size in bytes. Raises CannotUnpack."""
+    """Unpack an archive and return its unpacked size in bytes.
+
+    Raises CannotUnpack if the archive is unreadable or its contents exceed ``limit`` bytes.
+    """
     size = 0
     try:
         for name, length, opened in _members(archive):

@@ -74,7 +74,9 @@ class Nemesis:
     def poll(self, client: int) -> None:
         """Inject the next fault if it is due. Call this frequently.
 
-        ``client`` is the PID of the workers' parent process. Raises RedisError.
+        ``client`` is the PID of the workers' parent process.
+
+        Raises RedisError if a Redis command fails.
         """
         if not self._break:
             return

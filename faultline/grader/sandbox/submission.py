@@ -83,7 +83,9 @@ def _link(files: list[Path], folder: Path) -> None:
 def install(task: Task) -> str:
     """Install the submission in the student's home directory.
 
-    Return the Redis key under which the submission stores its counts. Raises CannotInstall.
+    Return the Redis key under which the submission stores its counts.
+
+    Raises CannotInstall if the submission cannot be copied into the sandbox.
     """
     _copy()
     values = settings(task)

@@ -66,7 +66,11 @@ def request(
     task_timeout: QuantityOption = None,
     skip_bad_records: QuantityOption = None,
 ) -> MapReduceRequest:
-    """Validate the options for `fab map-reduce --engine cluster`. Raises UsageError."""
+    """Validate the options for `fab map-reduce --engine cluster`.
+
+    Raises UsageError if an option is invalid, the app cannot be read, or the hosts have no shared
+    file system.
+    """
     if not inventory.job.shared_files:
         raise UsageError(
             "--engine cluster needs a shared file system to pass data from map tasks to reduce "

@@ -22,7 +22,10 @@ ARGUMENT_BYTES = 130_000
 
 
 def joined(typed: Iterable[str]) -> str:
-    """Join the --input globs into one string for the job specification. Raises UsageError."""
+    """Join the --input globs into one string for the job specification.
+
+    Raises UsageError if a glob is invalid.
+    """
     try:
         return "\n".join(patterns(typed))
     except ValueError as error:
@@ -30,7 +33,10 @@ def joined(typed: Iterable[str]) -> str:
 
 
 def of_inventory(inventory: Inventory) -> list[str]:
-    """Resolve `[job] input` relative to the inventory's directory. Raises UsageError."""
+    """Resolve `[job] input` relative to the inventory's directory.
+
+    Raises UsageError if the glob is invalid.
+    """
     try:
         return patterns([inventory.job.input], str(inventory.path.parent))
     except ValueError as error:

@@ -41,7 +41,9 @@ def plan(
     file. If ``records`` is nonzero, each row is instead a batch of that many records.
 
     Set ``errors`` to "replace" to accept invalid UTF-8. ``report`` is called with progress messages
-    if planning is slow. Raises HostError.
+    if planning is slow.
+
+    Raises HostError if a required host is unreachable or fails to list the files.
     """
     origins = cluster.inventory.origins
     # Prefer an argument, because older hosts do not read stdin. Secrets must use stdin, because

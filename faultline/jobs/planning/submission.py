@@ -58,7 +58,10 @@ def start(
 
     ``begun(name)`` is called just before the first host is activated. If ``delete`` is given, it is
     called to delete an existing job, which is then replaced. ``report`` is called with a message
-    for each slow step. Raises JobError or HostError.
+    for each slow step.
+
+    Raises JobError if there are no input files or the request conflicts with the existing job.
+    Raises HostError if a required host is unreachable or a command fails on it.
     """
     require_valid_name(request.name)
     existing, names = None, None
@@ -99,8 +102,9 @@ def _activate_others(cluster: JobHosts, job: Submission) -> None:
 
     Two controllers may race to start jobs with the same name. Whichever activates its job on the
     first host wins, but the loser may already have overwritten that job on other hosts. If
-    activation fails on a host, this function therefore resends the job and retries. Raises
-    HostError.
+    activation fails on a host, this function therefore resends the job and retries.
+
+    Raises HostError if the job still cannot be activated on every host.
     """
     others = cluster.origins(job.spec)[1:]
     for tries in range(ACTIVATION_TRIES, 0, -1):
@@ -120,7 +124,10 @@ def files_by_origin(
     """Decide which files each host will count.
 
     If the hosts share their files, the files are divided among them. Otherwise, each host counts
-    its local files. Raises JobError or HostError.
+    its local files.
+
+    Raises HostError if the files cannot be listed, or JobError if the hosts use local files and no
+    files match.
     """
     origins = [host.name for host in cluster.inventory.origins]
     if request.stream and request.stream.watch:

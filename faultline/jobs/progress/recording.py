@@ -66,7 +66,7 @@ def record(
     *,
     ended: bool = True,
 ) -> Path:
-    """Save a run to its directory, prune old runs, and return the path. Raises RunError.
+    """Save a run to its directory, prune old runs, and return the path.
 
     ``figures`` contains the job's statistics. To record a revision, pass its start time as
     ``start`` (a Unix timestamp). If you have already fetched the hosts' measurements, pass them as
@@ -74,6 +74,8 @@ def record(
 
     If a finished run has already been recorded, the recording is kept, because the hosts may have
     deleted their measurements since.
+
+    Raises RunError if the run cannot be saved.
     """
     inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
     began = float(spec.created if start is None else start)
@@ -119,7 +121,7 @@ def record(
 def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
     """Record a run from the data that a background job has produced so far.
 
-    Raises RunError.
+    Raises RunError if the run cannot be saved.
     """
     progress = job_progress.current_progress(cluster, spec)
     return record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)

@@ -45,9 +45,11 @@ def stream_options(
     window: QuantityOption = None,
     watch: str | os.PathLike[str] | None = None,
 ) -> Stream:
-    """Validate the options and return the stream's settings. Raises UsageError.
+    """Validate the options and return the stream's settings.
 
     The start time is filled in later.
+
+    Raises UsageError if an option is missing, is invalid or conflicts with another option.
     """
     if watch:
         if (rate, ramp, batch) != (None, None, None) or loop or poisson:
@@ -109,7 +111,10 @@ def rescheduled(stream: Stream, **changes: float) -> Stream:
 
 
 def as_stream(inventory: Inventory, request: JobRequest, stream: Stream) -> JobRequest:
-    """Turn a job request into a stream request. Raises UsageError."""
+    """Turn a job request into a stream request.
+
+    Raises UsageError if the policy is "scale" and the inventory does not allow spare workers.
+    """
     workers = inventory.workers
     if stream.policy == "scale" and workers.max_per_host <= workers.per_host:
         raise UsageError(

@@ -23,9 +23,12 @@ from wc.jobs.stream import Stream
 def start(
     cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
 ) -> JobSpec:
-    """Start a stream and return its specification. Raises JobError or HostError.
+    """Start a stream and return its specification.
 
     ``report`` is called with a message for each slow step.
+
+    Raises JobError if the request cannot be met, for example because the name is taken. Raises
+    HostError if a host is unreachable or a command fails on it.
     """
     stream = request.stream
     assert stream  # noqa: S101 - narrows the type

@@ -199,7 +199,10 @@ def roster(text: str) -> dict[str, dict[str, Any]]:
 
 
 def gather(connector: Connector, facts: Iterable[Fact], *, outside: bool = False) -> Facts:
-    """Gather facts from a host in one round trip. Raises ConnectorError."""
+    """Gather facts from a host in one round trip.
+
+    Raises ConnectorError if the host is unreachable or does not respond in time.
+    """
     facts = list(facts)
     lines = []
     for fact in facts:

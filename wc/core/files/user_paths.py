@@ -37,7 +37,10 @@ def absolute(typed: str, folder: str = "") -> str:
 
 
 def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
-    """Expand braces, make the globs absolute and remove duplicates. Raises ValueError."""
+    """Expand braces, make the globs absolute and remove duplicates.
+
+    Raises ValueError if a glob is invalid, for example if it is empty or contains a newline.
+    """
     found: list[str] = []
     for text in typed:
         if not text or "\n" in text:

@@ -49,7 +49,9 @@ class NextBase:
         """Add the splits up to number ``through`` to the sum, and archive their counts.
 
         Splits in ``excluded`` are left out of the sum, or subtracted if they were added earlier.
-        Raises BaseChanged or DeltaError. Errors from the archive or the replica are propagated.
+
+        Raises BaseChanged if the replica changed during compaction, or DeltaError if a delta is
+        corrupt. Errors from the archive or the replica are propagated.
         """
         if through < self.through or any(bitmap.difference(self.excluded, excluded)):
             raise BaseChanged
