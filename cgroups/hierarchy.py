@@ -39,7 +39,10 @@ class Hierarchy(ABC):
         self.root = root
 
     def create(self, group: str) -> Path:
-        """Create the group if it does not exist, and return its path. Raises GroupError."""
+        """Create the group if it does not exist, and return its path.
+
+        Raises GroupError if the group cannot be created.
+        """
         path = self.path(group)
         for folder in reversed([path, *path.parents]):
             if folder.is_relative_to(self.root) and not folder.exists():
@@ -58,7 +61,10 @@ class Hierarchy(ABC):
         """
 
     def set_weight(self, group: str, percent: int) -> None:  # noqa: B027 - only cgroups have weights
-        """Set the group's CPU weight as a percentage of the default. Raises GroupError."""
+        """Set the group's CPU weight as a percentage of the default.
+
+        Raises GroupError if the weight cannot be set.
+        """
 
     def base(self, cluster: str) -> Path:
         """Return the directory of the cluster's top-level group."""
@@ -163,7 +169,10 @@ class Hierarchy(ABC):
             raise GroupError(f"Cannot create {path}: {error.strerror}") from error
 
     def _write(self, path: Path, text: str) -> None:
-        """Write to a control file in one system call, as the kernel requires. Raises GroupError."""
+        """Write to a control file in one system call, as the kernel requires.
+
+        Raises GroupError if the write fails.
+        """
         try:
             self._put(path, text)
         except OSError as error:

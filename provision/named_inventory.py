@@ -22,7 +22,10 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     directory.
 
     Set `reaches_hosts` if the command will connect to the hosts. In rootless mode, this process
-    then joins the namespaces that contain them. Raises UsageError or NoNamespaces.
+    then joins the namespaces that contain them.
+
+    Raises UsageError if the inventory is invalid or cannot be used on this machine, or NoNamespaces
+    if the namespaces cannot be created or joined.
     """
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"
@@ -42,7 +45,9 @@ def named_hosts(
 ) -> list[Host]:
     """Return the hosts selected by an option, in inventory order.
 
-    If the option was omitted, return all allowed hosts. Raises UsageError.
+    If the option was omitted, return all allowed hosts.
+
+    Raises UsageError if the option is empty or specifies a host that is unknown or not allowed.
     """
     allowed = inventory.hosts if allowed is None else allowed
     if given is None:
@@ -63,7 +68,10 @@ def named_hosts(
 def named_host(
     inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
 ) -> Host:
-    """Return the host selected by an option, or the first host by default. Raises UsageError."""
+    """Return the host selected by an option, or the first host by default.
+
+    Raises UsageError if the option is given but does not specify exactly one allowed host.
+    """
     first, *more = named_hosts(inventory, option, given, allowed)
     if more and given is not None:
         raise UsageError(f"{option} must be a single host, got {','.join(listed(given))!r}.")

@@ -98,8 +98,10 @@ class _Provisioning:
     def prepare_machine(self, host: Host, tally: StepCounts) -> None:
         """Install missing programs, such as `ip`, on this machine before creating local hosts.
 
-        The progress report lists these changes under `host`. Raises ProvisionError or
-        ConnectorError.
+        The progress report lists these changes under `host`.
+
+        Raises ProvisionError if this machine does not meet the requirements, or ConnectorError if a
+        command fails.
         """
         connector = self.cluster.connector(host)
         makes_namespaces = connector.has_namespace and not self.options.check

@@ -70,7 +70,9 @@ def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
     """Return the name and overall state of a job, defaulting to the latest job.
 
     Call this before reading counts from a replica, so that the counts are never older than the
-    state. Raises JobError or HostError.
+    state.
+
+    Raises JobError if the job does not exist, or HostError if the hosts cannot be queried.
     """
     answers = ask(cluster, job)
     name = job or latest(answers.values())

@@ -15,7 +15,11 @@ from provision.user_files.text_file import read_text
 
 
 def load(path: str) -> Experiment:
-    """Run a Python file and return the experiment it defines. Raises CommandError."""
+    """Run a Python file and return the experiment it defines.
+
+    Raises CommandError if the file is missing, fails to run, or does not define exactly one
+    experiment.
+    """
     if not Path(path).is_file():
         raise UsageError(f"The file {path} does not exist.")
     names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}

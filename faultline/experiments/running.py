@@ -66,7 +66,9 @@ def run(
     """Run an experiment, measuring each arm ``runs`` times.
 
     ``show`` is called with progress messages. If a job finishes before a fault can affect it, the
-    whole experiment restarts with twice the workload. Raises CommandError.
+    whole experiment restarts with twice the workload.
+
+    Raises CommandError if the experiment is invalid or a run fails.
     """
     result = stored(folder, experiment.name)
     if (
@@ -121,7 +123,9 @@ def _measure_until_quiet(
 ) -> None:
     """Take all measurements, then repeat any that were skewed by background load.
 
-    This waits for the load to drop before repeating them. Raises CommandError.
+    This waits for the load to drop before repeating them.
+
+    Raises CommandError if the experiment is invalid or a run fails.
     """
     began = time.monotonic()
     _measure(result, arms, lab, folder, show)
@@ -165,7 +169,8 @@ def _measure(
     """Take an experiment's remaining measurements.
 
     If the experiment is already complete, repeat the runs that were skewed by background load.
-    Raises CommandError.
+
+    Raises CommandError if the experiment is invalid or a run fails.
     """
     began, again = time.monotonic(), result.disturbed if result.complete else []
     order = [

@@ -31,5 +31,8 @@ class FaultCall(NamedTuple):
 
 
 def seed_of(given: QuantityOption) -> int:
-    """Parse --seed, or generate a random seed if it was not given. Raises UsageError."""
+    """Parse --seed, or generate a random seed if it was not given.
+
+    Raises UsageError if the value is not an unsigned 32-bit integer.
+    """
     return count(0, 2**32 - 1).optional("--seed", given, int.from_bytes(os.urandom(4)))

@@ -70,7 +70,9 @@ def select(
     """Return the targets that a command selects, along with the seed if --random was used.
 
     Extra workers, which only run on demand, must be selected explicitly unless `with_extra` is
-    true. Raises UsageError.
+    true.
+
+    Raises UsageError if the options are invalid or conflict with each other.
     """
     if program == "redis":  # the built-in Redis, not a user's program with that name
         require_counting(request.inventory)

@@ -57,7 +57,10 @@ def grade(
 
 
 def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
-    """Return the faults to test. Raises UsageError."""
+    """Return the faults to test.
+
+    Raises UsageError if the lab or a fault is unknown, or if both --lab and --faults are given.
+    """
     if lab is not None and faults:
         raise UsageError("--lab and --faults cannot be used together.")
     if lab is not None:

@@ -113,7 +113,10 @@ def grade(
     """Run a submission under a fault, using ``number`` as the random seed.
 
     If the counts are wrong, the submission is also run without faults to obtain a baseline, unless
-    one is already cached in ``own``. Raises CommandError.
+    one is already cached in ``own``.
+
+    Raises CommandError if the sandbox cannot be started, for example because too many submissions
+    are already running.
     """
     # Reserve the user ID with an abstract socket, which the kernel releases if this process dies.
     with socket.socket(socket.AF_UNIX) as reservation:

@@ -39,7 +39,10 @@ class Output(TypedDict, total=False):
 
 
 def app_file(typed: str) -> str:
-    """Resolve --app, which is either a file or the name of a bundled app. Raises UsageError."""
+    """Resolve --app, which is either a file or the name of a bundled app.
+
+    Raises UsageError if there is no such file or app.
+    """
     bundled = {path.stem: str(path) for path in sorted((DATA / "apps").glob("*.py"))}
     if os.path.exists(typed):
         return typed

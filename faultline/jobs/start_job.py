@@ -182,7 +182,11 @@ def warning(spec: JobSpec, listener: Listener) -> JobResult:
 
 
 def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
-    """Delete a finished job. Raises JobError or HostError."""
+    """Delete a finished job.
+
+    Raises JobError if the job does not exist or is still running, or HostError if the hosts cannot
+    be reached.
+    """
     listing = job_list.ask(cluster)
     job_list.require_state(listing, name, running=False)
     later = job_list.delete(cluster, listing, [name])

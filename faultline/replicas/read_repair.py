@@ -71,10 +71,12 @@ def read_repair(
 def repair_replicas(
     cluster: JobHosts, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
 ) -> Repair:
-    """Compare the replicas and copy any missing splits. Raises HostError.
+    """Compare the replicas and copy any missing splits.
 
     During a partition, a host can only repair the replicas on its own side. This function therefore
     tries each host in turn until the repair is complete.
+
+    Raises HostError if the repair command fails on every host.
     """
     words = ["repair", "--job", job, *(["--check"] if check else [])]
     for name in sources:

@@ -81,7 +81,10 @@ def ask(cluster: JobHosts, job: str, start: float) -> RunData:
 
 
 def _ask(cluster: JobHosts, host: Host, job: str, start: float) -> _HostData:
-    """Fetch a run's data from one host. Raises ConnectorError."""
+    """Fetch a run's data from one host.
+
+    Raises ConnectorError if the host is unreachable or a command on it fails.
+    """
     inventory, connector = cluster.inventory, cluster.connector(host)
     folder = inventory.folder(host)
     faults = history(connector, folder, start)

@@ -80,7 +80,10 @@ class JobHosts(Hosts):
         return json.loads(result.stdout.splitlines()[-1])
 
     def stream(self, host: Host, *words: str) -> Iterator[Answer]:
-        """Run a command and yield each JSON object as it is printed. Raises HostError."""
+        """Run a command and yield each JSON object as it is printed.
+
+        Raises HostError if the host is unreachable or the command fails.
+        """
         connector = self.connector(host)
 
         def lines() -> Iterator[str]:

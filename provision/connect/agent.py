@@ -61,7 +61,9 @@ def call(
     """Run a request on the host whose data directory is `folder`, and return the result.
 
     `python` is a shell expression for a fallback interpreter, used if the host's environment is
-    broken. Raises AgentError or ConnectorError.
+    broken.
+
+    Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
 
     def run(command: str, stdin: str) -> ShellResult:
@@ -80,7 +82,10 @@ def call(
 
 
 def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R]:
-    """Yield the results of a streaming request. Raises AgentError or ConnectorError."""
+    """Yield the results of a streaming request.
+
+    Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
+    """
 
     def results(command: str, stdin: str) -> Iterator[R]:
         try:

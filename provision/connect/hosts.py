@@ -48,7 +48,10 @@ class Hosts:
         return connectors[host.name]  # type: ignore[no-any-return]
 
     def call(self, host: Host, request: Request[T], **options: Any) -> T:
-        """Send a request to a host's agent. Raises AgentError or ConnectorError."""
+        """Send a request to a host's agent.
+
+        Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
+        """
         return agent.call(self.connector(host), self.inventory.folder(host), request, **options)
 
     def each(

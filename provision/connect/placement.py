@@ -39,7 +39,8 @@ REMEDY = 'Use hosts in network namespaces or over SSH (see "What works where" in
 def placed(inventory: Inventory) -> Inventory:
     """Resolve the inventory's connection type, addresses and data directory for this machine.
 
-    Raises UsageError.
+    Raises UsageError if the inventory's settings cannot be used on this machine or conflict with an
+    existing cluster.
     """
     name, wanted = inventory.cluster.name, inventory.cluster.connection
     if wanted == "ssh":

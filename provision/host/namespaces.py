@@ -133,7 +133,10 @@ def pids(names: Iterable[str]) -> list[int]:
 
 
 def kill_processes(names: Iterable[str]) -> None:
-    """Kill all processes in the namespaces and wait for them to exit. Raises ConnectorError."""
+    """Kill all processes in the namespaces and wait for them to exit.
+
+    Raises ConnectorError if the processes do not exit within KILL_SECONDS.
+    """
     names = list(names)
     deadline = time.monotonic() + KILL_SECONDS
     while remaining := [pid for pid in pids(names) if pid != os.getpid()]:

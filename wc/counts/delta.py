@@ -150,7 +150,10 @@ def header(delta: bytes, size: int | None = None) -> Header:
 
 
 def verified(delta: bytes) -> Header:
-    """Read the header of a delta and verify the checksum. Raises DeltaError."""
+    """Read the header of a delta and verify the checksum.
+
+    Raises DeltaError if the header is invalid or the checksum does not match.
+    """
     head = header(delta)
     if _digest(memoryview(delta)[BODY_START:]) != checksum(delta):
         raise DeltaError(
@@ -174,7 +177,10 @@ def is_damaged(delta: bytes) -> bool:
 
 
 def checksum(delta: bytes) -> bytes:
-    """Return a delta's stored 16-byte checksum without verifying it. Raises DeltaError."""
+    """Return a delta's stored 16-byte checksum without verifying it.
+
+    Raises DeltaError if the delta is too short to contain a header.
+    """
     if len(delta) < HEADER_BYTES:
         raise DeltaError(f"A delta must be at least {HEADER_BYTES} bytes long, got {len(delta)}.")
     return bytes(delta[DIGEST_START:BODY_START])

@@ -75,7 +75,9 @@ def examine(
     """Check the start of a file and return (compression format, error message).
 
     ``head`` holds the file's first few kilobytes. The message is empty if the file is valid.
-    Because every input file is checked, there is a fast path for plain ASCII. Raises OSError.
+    Because every input file is checked, there is a fast path for plain ASCII.
+
+    Raises OSError if the file cannot be read.
     """
     kind, content = compression(head) if (special := not _is_ascii_text(head)) else "none", head
     if kind in DECOMPRESSORS:

@@ -22,8 +22,9 @@ CONNECTIONS = 64
 def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
     """Find the files that match a URL pattern.
 
-    Returns the valid files, sorted by URL, and an error message for each invalid file. Raises
-    OSError.
+    Returns the valid files, sorted by URL, and an error message for each invalid file.
+
+    Raises OSError if the remote store is unreachable or rejects the lookup.
     """
     whole = not tokenizers.tokenizer(tokenizer).splittable
     is_glob = globs.is_glob(pattern)

@@ -21,9 +21,11 @@ STEP = 8
 
 
 def write(folder: Path, files: int) -> None:
-    """Write any missing sample files. Raises InputError.
+    """Write any missing sample files.
 
     Existing files are left untouched because jobs may refer to them.
+
+    Raises InputError if the sample text is unavailable or cannot be written.
     """
     try:
         from pydoc_data.topics import topics  # noqa: PLC0415 - half a megabyte

@@ -103,7 +103,10 @@ def _union(tombstones: Iterable[Tombstones]) -> Tombstones:
 
 
 def _remove(jobs: Path, name: str) -> None:
-    """Remove a job's directory, renaming it first so it disappears atomically. Raises OSError."""
+    """Remove a job's directory, renaming it first so it disappears atomically.
+
+    Raises OSError if the directory cannot be renamed or removed.
+    """
     gone = jobs / f".deleted-{name}"
     if gone.exists():  # an earlier removal was interrupted
         shutil.rmtree(gone)

@@ -40,7 +40,10 @@ LIMITS = {
 
 
 def watch(folder: str, handler: FileSystemEventHandler) -> InotifyObserver:
-    """Start an observer that sends events from ``folder`` to ``handler``. Raises InputError."""
+    """Start an observer that sends events from ``folder`` to ``handler``.
+
+    Raises InputError if the directory cannot be watched.
+    """
     observer = InotifyObserver(generate_full_events=True)
     try:
         observer.schedule(handler, folder, event_filter=EVENTS)

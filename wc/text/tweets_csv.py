@@ -49,7 +49,10 @@ class Tweets:
         self._records = re.compile("")  # set by Layout.records once the header is known
 
     def feed(self, text: str) -> list[str]:
-        """Consume text and return the words from any completed records. Raises BadRecord."""
+        """Consume text and return the words from any completed records.
+
+        Raises BadRecord if the CSV is malformed, or if a record or word is too long.
+        """
         if self._first and text:
             self._first = False
             text = text.removeprefix("\ufeff")

@@ -50,7 +50,8 @@ def merge_file(
     is the number of splits added to the replica, and "left" is the number still missing. A split
     and its retraction are counted separately.
 
-    Raises StateError, Unavailable or Rejected. A corrupt file is rejected before anything is
+    Raises StateError if a target is unknown or the file cannot be merged, Unavailable if a replica
+    does not respond, or Rejected if a replica returns an error. If the file is corrupt, nothing is
     merged.
     """
     unknown = [name for name in targets if name not in replicas.by_name]

@@ -100,7 +100,11 @@ class Task:
         return bool(outcome and outcome.get("complete"))
 
     def _run(self) -> Generator[bytes, None, None]:
-        """Run the task, retrying on failure. Raises TaskFailed or LookupError."""
+        """Run the task, retrying on failure.
+
+        Raises TaskFailed if every attempt fails, or LookupError if the data needed to set up the
+        task cannot be found.
+        """
         self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job directory
         if self._is_obsolete():
             return

@@ -34,7 +34,9 @@ def grade_all(
     """Perform all remaining grading runs and store their results.
 
     The ``each`` callback is called after every run. Any exception, including KeyboardInterrupt,
-    kills the runs in progress. Raises CommandError.
+    kills the runs in progress.
+
+    Raises CommandError if the first run shows that this machine cannot run submissions.
     """
     series = [
         (submission, record, fault)

@@ -49,7 +49,8 @@ def find(typed: str, scratch: Path, output: Path) -> list[Submission]:
     """Return the submissions in a directory or archive, sorted by name.
 
     Archives are unpacked into ``scratch``. The ``output`` directory is excluded from the search.
-    Raises UsageError.
+
+    Raises UsageError if the path is not a directory or a valid archive, or if it is empty.
     """
     given = Path(typed).absolute()
     top = given

@@ -149,7 +149,10 @@ class RedisService:
                 self.start()
 
     def entries(self) -> Entries:
-        """Return a summary of the stream's entries. Raises RedisError."""
+        """Return a summary of the stream's entries.
+
+        Raises RedisError if the server cannot be queried.
+        """
         stats = self.client.info("commandstats")
         names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
         claims = sum(stats[name]["calls"] for name in names if name in stats)
@@ -168,28 +171,43 @@ class RedisService:
         return Entries(groups[0]["pending"], unread, True, claims)
 
     def pending(self) -> list[dict[str, Any]]:
-        """Return the first consumer group's pending entries (see XPENDING). Raises RedisError."""
+        """Return the first consumer group's pending entries (see XPENDING).
+
+        Raises RedisError if the server cannot be queried.
+        """
         with suppress(ResponseError, IndexError):
             group = self.client.xinfo_groups(STREAM)[0]["name"]
             return list(self.client.xpending_range(STREAM, group, "-", "+", MAX_PENDING))
         return []
 
     def deliveries(self) -> int:
-        """Return the highest delivery count of any pending entry. Raises RedisError."""
+        """Return the highest delivery count of any pending entry.
+
+        Raises RedisError if the server cannot be queried.
+        """
         return max((entry["times_delivered"] for entry in self.pending()), default=0)
 
     def readers(self) -> int:
-        """Return the number of connections blocked in XREADGROUP. Raises RedisError."""
+        """Return the number of connections blocked in XREADGROUP.
+
+        Raises RedisError if the server cannot be queried.
+        """
         rows = self.client.client_list()
         return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
 
     def saves(self) -> tuple[str, int]:
-        """Return the server's run ID and the number of saves since startup. Raises RedisError."""
+        """Return the server's run ID and the number of saves since startup.
+
+        Raises RedisError if the server cannot be queried.
+        """
         info = self.client.info()
         return info["run_id"], info["rdb_saves"]
 
     def changes(self) -> int:
-        """Return the number of changes since the last checkpoint. Raises RedisError."""
+        """Return the number of changes since the last checkpoint.
+
+        Raises RedisError if the server cannot be queried.
+        """
         return int(self.client.info("persistence")["rdb_changes_since_last_save"])
 
     def serve(self) -> None:

@@ -64,7 +64,10 @@ def fetch(folder: Path, output: Path, reduces: int) -> None:
 
 
 def digests(output: Path) -> dict[str, str]:
-    """Map the name of each part file to its SHA-256 hash. Raises OSError."""
+    """Map the name of each part file to its SHA-256 hash.
+
+    Raises OSError if the output cannot be read.
+    """
     digest_by_name = {}
     with acting_as_owner(output):
         for path in sorted(output.iterdir()):

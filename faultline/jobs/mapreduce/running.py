@@ -49,8 +49,11 @@ def run(
 ) -> Answer:
     """Run a map-reduce job and return its summary (see wc/mapreduce/summary.py).
 
-    ``begun`` is called just before the workers are allowed to start. Raises IncompleteJobError,
-    JobError, HostError or OSError.
+    ``begun`` is called just before the workers are allowed to start.
+
+    Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
+    started or its output cannot be written. A failed request to a host raises HostError, and other
+    local I/O failures raise OSError.
     """
     start, tasks = time.monotonic(), request.tasks
     here = is_output_local(cluster.inventory, request.tasks.output)

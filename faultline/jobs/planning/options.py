@@ -28,7 +28,11 @@ def job_request(
     update: bool = False,
     repair: TextOption = None,
 ) -> JobRequest:
-    """Build a job request from command options. Raises UsageError."""
+    """Build a job request from command options.
+
+    Raises UsageError if an option is missing or invalid, or conflicts with another option or the
+    inventory.
+    """
     if update and not name:
         raise UsageError("--update requires --name. Specify the job whose files have changed.")
     if update and (publish is not None or repair):

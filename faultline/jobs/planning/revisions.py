@@ -56,7 +56,11 @@ class Revision:
 
 
 def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision]:
-    """Retract the counts of all matching files. Raises JobError or HostError."""
+    """Retract the counts of all matching files.
+
+    Raises JobError if the job does not exist, no files match, or the counts cannot be retracted.
+    Raises HostError if a request to a host fails.
+    """
     spec = require(cluster, name)
     _require_revisable(spec)
     counted = _files(cluster, spec, pattern)
@@ -74,7 +78,10 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
 def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
     """Bring a job's counts up to date with new, changed and deleted files.
 
-    No revision is created if nothing has changed. Raises JobError or HostError.
+    No revision is created if nothing has changed.
+
+    Raises JobError if the job does not exist or cannot be updated, or HostError if a request to a
+    host fails.
     """
     spec = require(cluster, request.name)
     _require_revisable(spec)
@@ -88,7 +95,10 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
 
 
 def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
-    """Count the files added, changed or deleted since the job ran. Raises HostError."""
+    """Count the files added, changed or deleted since the job ran.
+
+    Raises HostError if a request to a host fails.
+    """
     *_, changes = _compare(cluster, spec)
     return changes
 
@@ -108,7 +118,9 @@ def _compare(
     """Compare the files that a job counted with the files now on disk.
 
     Returns (counted files, files to retract, files to add, summary of changes). The first three are
-    keyed by origin. Raises HostError.
+    keyed by origin.
+
+    Raises HostError if a request to a host fails.
     """
     counted = _files(cluster, spec)
     if spec.stream and (
@@ -197,7 +209,7 @@ def _revisions(counted: dict[str, Answer]) -> set[int]:
 def _files(cluster: JobHosts, spec: JobSpec, globs: str = "") -> dict[str, Answer]:
     """Return the files that the job counted on each host, optionally filtered by globs.
 
-    Raises HostError.
+    Raises HostError if a request to a host fails.
     """
     globs = without_secrets(globs)
     stdin = None if input_patterns.fits_argument(globs) else json.dumps(globs)

@@ -143,7 +143,9 @@ def follow(
 
     Set ``is_new`` if the job has just started, so that the throughput includes all counted bytes.
     An unreachable host does not hold up the job, because other hosts take over its splits. Ctrl-C
-    stops watching but leaves the job running. Raises JobDeleted.
+    stops watching but leaves the job running.
+
+    Raises JobDeleted if the job is deleted before it finishes.
     """
     hosts = {host.name: host for host in cluster.origins(spec)}
     progress = Progress(

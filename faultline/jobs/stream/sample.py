@@ -23,7 +23,10 @@ NAME = re.compile(r"sample-(\d+)")
 
 
 def running(cluster: JobHosts) -> str:
-    """Return the name of the running sample job, or an empty string. Raises HostError."""
+    """Return the name of the running sample job, or an empty string.
+
+    Raises HostError if the hosts cannot be queried.
+    """
     for name in reversed([name for name in job_names.ask(cluster).jobs if NAME.fullmatch(name)]):
         if "/.sample/" in finding.require(cluster, name).input:  # skip user jobs with such names
             state = job_state(name, answers := ask(cluster, name))
@@ -35,7 +38,10 @@ def running(cluster: JobHosts) -> str:
 
 
 def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
-    """Start a sample job and return its specification. Raises JobError or HostError."""
+    """Start a sample job and return its specification.
+
+    Raises JobError if the job cannot be started, or HostError if a request to a host fails.
+    """
     origins = cluster.inventory.origins
     # The text is written to a host's own directory, which other machines cannot see.
     shared = request.shared and capabilities(cluster.inventory).is_local

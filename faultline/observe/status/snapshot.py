@@ -21,7 +21,10 @@ PROBE_SECONDS = 0.4
 
 
 def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
-    """Fetch a host's snapshot, including the given job or the latest job. Raises ConnectorError."""
+    """Fetch a host's snapshot, including the given job or the latest job.
+
+    Raises ConnectorError if the host is unreachable or the request fails.
+    """
     host = connector.host
     with agent.ignore_unprovisioned():
         raw = agent.call(connector, inventory.folder(host), _request(inventory, host, job, 0))
@@ -34,7 +37,10 @@ def take(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
 
 
 def follow(connector: Connector, inventory: Inventory, seconds: float) -> Iterator[Snapshot]:
-    """Yield a host's snapshots at the given interval. Raises ConnectorError."""
+    """Yield a host's snapshots at the given interval.
+
+    Raises ConnectorError if the host is unreachable or the request fails.
+    """
     host, request = connector.host, _request(inventory, connector.host, "", seconds)
     for raw in agent.follow(connector, inventory.folder(host), request):
         yield _parse(inventory, host, raw)

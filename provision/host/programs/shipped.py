@@ -25,8 +25,10 @@ def archive(
     """Build a reproducible tar archive of a program's files.
 
     The archive contains `files`, plus any files that appear in the command-line arguments `words`.
-    Paths are relative to `folder`. `data` is the program's working directory on the host. Raises
-    PreconditionError.
+    Paths are relative to `folder`. `data` is the program's working directory on the host.
+
+    Raises PreconditionError if a file is missing or outside `folder`, if a symlink forms a loop, or
+    if the files exceed the size limit.
     """
     parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
     named = [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
@@ -75,7 +77,10 @@ def _parts(word: str) -> Iterator[str]:
 
 
 def _tree(path: Path, folder: Path, above: tuple[Path, ...] = ()) -> Iterator[Path]:
-    """Yield `path` and everything under it, following symlinks. Raises PreconditionError."""
+    """Yield `path` and everything under it, following symlinks.
+
+    Raises PreconditionError if a symlink to a directory points outside `folder` or forms a loop.
+    """
     if path.is_file():
         yield path
     elif path.is_dir() and path.name != "__pycache__":

@@ -29,7 +29,10 @@ class BackgroundSave(NamedTuple):
 
 
 def unsaved_changes(client: redis.Redis) -> int:
-    """Return the number of changes since the last save. Raises Unavailable."""
+    """Return the number of changes since the last save.
+
+    Raises Unavailable if Redis cannot be queried.
+    """
     return int(_persistence(client)["rdb_changes_since_last_save"])
 
 

@@ -19,7 +19,9 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
 
     The caller can write to the file object or open the file by name. If the block raises, the
     temporary file is removed and ``path`` is unchanged. ``mode`` sets the new file's permissions.
-    Pass ``durable=False`` to skip fsync if losing the file is acceptable. Raises OSError.
+    Pass ``durable=False`` to skip fsync if losing the file is acceptable.
+
+    Raises OSError if the file cannot be written or renamed.
     """
     temporary = path.with_name(f"{path.name}.part")
     try:
@@ -35,26 +37,38 @@ def replacing(path: Path, *, mode: int = 0o666, durable: bool = True) -> Iterato
 
 
 def write(path: Path, content: str | bytes, *, durable: bool = True) -> None:
-    """Atomically write ``content`` to ``path``, encoding strings as UTF-8. Raises OSError."""
+    """Atomically write ``content`` to ``path``, encoding strings as UTF-8.
+
+    Raises OSError if the file cannot be written.
+    """
     with replacing(path, durable=durable) as file:
         file.write(content.encode() if isinstance(content, str) else content)
 
 
 def rename(source: Path, target: Path, *, durable: bool = True) -> None:
-    """Rename a file within its directory, replacing ``target``. Raises OSError."""
+    """Rename a file within its directory, replacing ``target``.
+
+    Raises OSError if the rename fails or cannot be synced to disk.
+    """
     source.replace(target)
     if durable:
         sync_folder(target.parent)
 
 
 def make_folder(folder: Path) -> None:
-    """Create a directory if necessary, and make sure it survives a power cut. Raises OSError."""
+    """Create a directory if necessary, and make sure it survives a power cut.
+
+    Raises OSError if the directory cannot be created or synced to disk.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     sync_folder(folder.parent)
 
 
 def sync_folder(folder: Path) -> None:
-    """Fsync a directory so that its entries survive a power cut. Raises OSError."""
+    """Fsync a directory so that its entries survive a power cut.
+
+    Raises OSError if the directory cannot be opened or synced.
+    """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

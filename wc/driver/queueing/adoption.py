@@ -71,7 +71,9 @@ class Adoption:
         """Take over the splits of unreachable hosts, and hand them back when the hosts recover.
 
         Returns the hosts whose splits could not be taken over because the local replica has no copy
-        of their manifests. Raises Unavailable.
+        of their manifests.
+
+        Raises Unavailable if a request to a replica fails.
         """
         adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
         adopted = set(filter(self._is_allowed, adopted))

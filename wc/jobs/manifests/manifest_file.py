@@ -118,7 +118,10 @@ def pack(manifest: Manifest) -> bytes:
 
 
 def unpack(packed: bytes) -> Manifest:
-    """Decompress and parse the output of ``pack``. Raises ManifestError."""
+    """Decompress and parse the output of ``pack``.
+
+    Raises ManifestError if the data is corrupt or in an unsupported format.
+    """
     try:
         text = zlib.decompress(packed)
     except zlib.error as error:
