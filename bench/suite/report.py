@@ -28,12 +28,12 @@ INTRODUCTION = {
     "is the total across all servers after the job. Generated words are 7 characters long and "
     "equally frequent, which is the worst case because repeats are as far apart as possible.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
-    "`compact_after = 0`. All inputs are hard links to 100 files of real text in the page cache, "
-    "so the largest corpus repeats each file ten times and adds no new words. On each job's first "
+    "`compact_after = 0`. All inputs are hard links to the same 100 cached text files. "
+    "The largest corpus repeats each file ten times, so it has no new words. On each job's first "
     "run, measurement continues until the cluster is idle, meaning that every replica has "
     "compacted and saved its data. CPU time covers the whole machine except the benchmark script. "
-    "Memory is the peak combined PSS of all processes, sampled using at most 5% of a core. Disk "
-    "usage across all hosts and the time for `fab verify` are measured afterwards.",
+    "Memory is the peak combined PSS of all processes. Sampling it uses at most 5% of a core. "
+    "Disk usage across all hosts and the time for `fab verify` are measured afterwards.",
 }
 #: Column headings for the additional timings.
 TIMINGS = {

@@ -98,7 +98,7 @@ def _takeover(outcome: Outcome) -> str:
 def _still_running(workers: int) -> str:
     if workers:
         return f"{workers} of the submission's processes did not exit."
-    return "The workers had exited, but the client was still blocked in a call or on a thread."
+    return "The workers had exited, but the client was still waiting for a call or thread to end."
 
 
 def _counts(

@@ -80,7 +80,7 @@ class ResultCommands(Commands):
         word: Annotated[
             Several,
             Value(several=True),
-            "A single word, which may be empty or contain spaces. Can be repeated.",
+            "An exact string to look up, even if empty or with spaces. Can be repeated.",
         ] = (),
         job: Job = None,
         host: Replicas = None,

@@ -36,7 +36,7 @@ def test_every_item_counts(command: str, option: str, value: Any, plain: Any) ->
         ("destroy", {"yes": "no"}, "yes must be True or False, got 'no'"),
         ("destroy", {}, "Pass yes=True"),
         ("partition", {"isolate": iter(())}, "isolate is an empty list"),
-        ("start_job", {"input": []}, "input is an empty list"),
+        ("start_job", {"input": []}, "input.* empty list"),
         ("top", {"job": ["a", "b"]}, "job takes one value, got 2"),
         ("top", {"limit": timedelta(1)}, "not a valid value for limit"),
         ("top", {"limt": 1}, "option: limt.* job, limit"),

@@ -13,7 +13,7 @@ from tests.netns import unique_name
 
 def test_a_second_run_is_refused() -> None:
     name = unique_name()
-    refused = pytest.raises(ProvisionError, match=f"running for cluster {name}")
+    refused = pytest.raises(ProvisionError, match=f"Another provision .* cluster {name}")
     with cluster_lock(name), refused, cluster_lock(name):
         pass
     # Expect another cluster, and the next run, not to be kept from anything

@@ -34,7 +34,7 @@ def test_help_from_anywhere_by_any_python(script: str, tmp_path: Path) -> None:
         pytest.skip("needs the .venv directory")
     # If help is asked for; expect it, with an example and exit codes
     done = run(sys.executable, "-S", CHECKOUT / "scripts" / script, "--help", code=0, cwd=tmp_path)
-    for word in ("Example:", "Exit code", "--inventory", "--json"):
+    for word in ("Example:", "Exit", "--inventory", "--json"):
         assert word in done.stdout
 
 

@@ -67,7 +67,7 @@ def parser() -> argparse.ArgumentParser:
     plan.add_argument(
         "--input",
         required=True,
-        help="Globs, one per line. Use - to read them from stdin as a JSON string.",
+        help="Newline-separated globs. Use '-' to read this value from stdin, encoded as JSON.",
     )
     for option, default, text in (
         ("--tokenizer", "whitespace", "How to split text into words"),

@@ -42,8 +42,8 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
         rest = content[at:][:WORD_BYTES].split()[:1]
         reads = b"".join([begun, *rest])[:WORD_BYTES].decode(encoding, "ignore")
         return (
-            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}, which decodes "
-            f"the word at that position as {reads!r}. {conversion(path, kind, encoding)}"
+            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}. If so, "
+            f"the word at that position is {reads!r}. {conversion(path, kind, encoding)}"
         )
     return (
         f"is not valid UTF-8 at {place}. Check that it is a text file and find out its encoding. "

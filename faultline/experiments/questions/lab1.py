@@ -20,7 +20,7 @@ def cluster(lab: LabCluster) -> Arms:
     lab.explain(
         "Two processes can at best halve the time, provided that each has its own core. The "
         "cluster uses fast C code where possible, but has the overhead of job startup, queues and "
-        "three replicas, so it could be either faster or slower.",
+        "three replicas, so it could be either faster or slower than a single process.",
         {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
     )
 

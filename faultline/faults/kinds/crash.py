@@ -72,9 +72,9 @@ def _plan(target: Target, at: str, probability: float, once: bool) -> FaultPlan:
     user = target.inventory.worker_user
     fault = ArmCrashPoint(worker=target.name, user=user, at=at, probability=probability, once=once)
     if once:
-        frequency = "once"
+        frequency = "the first time"
     elif probability == 1:
         frequency = "every time"
     else:
-        frequency = f"with probability {probability:g}"
-    return FaultPlan(f"set to crash {frequency} if it reaches '{at}'", fault)
+        frequency = f"with probability {probability:g} whenever"
+    return FaultPlan(f"set to crash {frequency} it reaches '{at}'", fault)

@@ -23,9 +23,9 @@ def stop(request: FaultCall) -> Result[Begun]:
         took = time.monotonic() - began
         if took >= STOP_SECONDS and fault.targets[0].is_own:
             request.listener.warn(
-                f"The program took {took:.0f} s to stop. Processes that are still running"
-                f" {STOP_SECONDS:g} s after SIGTERM are killed. Run"
-                f" `fab logs --process {fault.targets[0].name}` for details, or use"
-                " `fab kill --for` to avoid the wait."
+                f"The program took {took:.0f} s to stop. Any processes still running"
+                f" {STOP_SECONDS:g} s after SIGTERM were killed. Run"
+                f" `fab logs --process {fault.targets[0].name}` for details. To avoid the wait,"
+                " use `fab kill --for SECONDS`."
             )
         return fault.finish()

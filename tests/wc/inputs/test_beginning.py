@@ -96,7 +96,7 @@ def test_another_encoding_is_named_with_the_command(
     line = content[:at].count(b"\n") + 1
     message = refused(path, "strict")
     assert f"UTF-8 at byte {at}, line {line}." in message
-    assert f"probably {name}," in message
+    assert f"probably {name}." in message
     assert repr(word) in message
     assert f"`iconv -f {name} -t UTF-8 {path} > {path}.utf-8`" in message
     # Who asks for it gets the rest of the text.

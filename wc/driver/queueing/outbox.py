@@ -33,7 +33,7 @@ RETRACT_DOTS = 500
 
 
 class Outbox:
-    """Sends one host's splits to the queue on the replica ``home``.
+    """Sends one host's splits to the queue on the ``home`` replica.
 
     Methods may raise Unavailable.
     """

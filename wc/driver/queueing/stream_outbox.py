@@ -81,7 +81,7 @@ class StreamOutbox(Outbox):
     def _requeue_overdue(self, high: int) -> None:
         """Requeue lost splits at regular intervals.
 
-        Other jobs look for lost splits when the queue stalls or drains, but that may never happen
+        Batch jobs look for lost splits when the queue stalls or drains, but that may never happen
         in a stream. Splits sent since the previous check are skipped because most of them are still
         in flight.
         """
