@@ -43,8 +43,8 @@ class Target:
 
     @property
     def program(self) -> str:
-        """The program name. All workers share the name "worker"."""
-        return "worker" if self.name.startswith("worker-") else self.name
+        """The program name. The word count's workers all share the name "worker"."""
+        return "worker" if self.name.startswith("worker-") and not self.is_own else self.name
 
     @property
     def is_own(self) -> bool:
@@ -74,7 +74,8 @@ def select(
 
     Raises UsageError if the options are invalid or conflict with each other.
     """
-    if program == "redis":  # the built-in Redis, not a user's program with that name
+    # These refer to the word count's processes, even if a user's program has the same name.
+    if program in ("redis", "worker") or request.worker is not None:
         require_counting(request.inventory)
     if program == HOST:
         hosts = named_hosts(request.inventory, "--host", request.host)

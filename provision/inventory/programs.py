@@ -35,10 +35,8 @@ TABLE = {
     "environment": fields.variables(),
     "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), PACKAGE),
 }
-#: Names reserved for faultline's processes, groups and logs. SERVERS are reserved only when
-#: counting is enabled.
-RESERVED = re.compile("driver|repair|commands|scaler|supervisord|(extra-)?workers?(-.*)?")
-SERVERS = ("redis", "sentinel")
+#: The names of the word count's processes, groups and logs. They are free if counting is disabled.
+WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")
 
 
 @dataclass(frozen=True)
@@ -105,8 +103,8 @@ def read_programs(
         if values.keys() < TABLE.keys():
             continue
         name, found = values["name"], []
-        if RESERVED.fullmatch(name) or (counting and name in SERVERS):
-            advice = ", or set counting = false under [cluster]" if name in SERVERS else ""
+        if name == "supervisord" or (counting and WORD_COUNT.fullmatch(name)):
+            advice = "" if name == "supervisord" else ", or set counting = false under [cluster]"
             found.append(f'The name "{name}" is reserved by faultline. Choose another{advice}.')
         if name in programs:
             found.append(f'The name "{name}" is already used by another program.')
