@@ -109,7 +109,7 @@ class StudyCommands(Commands):
         runs: Annotated[Number, "Number of runs, with consecutive seeds (default: 1)."] = 1,
         schedule: Annotated[File, "A scenario file, or a built-in scenario such as lab1."] = None,
         replay: Annotated[
-            Text, Value, path_of("RUN"), "Replay an earlier chaos run, as listed by `fab runs`."
+            File, Value("RUN"), "Replay the chaos run with this name or path."
         ] = None,
         input: Annotated[
             File, Value("GLOB"), "Files to count, as a quoted glob (default: generated text)."
@@ -119,7 +119,8 @@ class StudyCommands(Commands):
         """Inject random faults under load and verify every count.
 
         If the cluster runs your own programs, this also injects faults into them and checks that
-        they are ready again afterwards.
+        they are ready again afterwards. It runs no clients for them, so it does not check their
+        data.
 
         Example: fab chaos --duration 5m --seed 7 --faults kill-redis,partition
         """
@@ -136,7 +137,7 @@ class StudyCommands(Commands):
             intensity=units.count(1, 8).option("--intensity", intensity),
             times=units.count(1, 1000).option("--runs", runs),
             schedule=path_of(schedule),
-            replay=replay,
+            replay=path_of(replay),
             inputs=path_of(input),
             no_shrink=no_shrink,
         )
@@ -145,7 +146,9 @@ class StudyCommands(Commands):
     def check(
         self,
         *,
-        run: Annotated[Text, "A chaos run or recorded history (default: the latest)."] = None,
+        run: Annotated[
+            File, Value("RUN"), "Name or path of a chaos run or history (default: the latest)."
+        ] = None,
     ) -> "Result[Checked]":
         """Recheck the history of a recorded run.
 
@@ -153,7 +156,7 @@ class StudyCommands(Commands):
         """
         from faultline.chaos.commands import check
 
-        return check(self._open(reaches_hosts=False), run)
+        return check(lambda: self._open(reaches_hosts=False), path_of(run))
 
     @no_cluster
     @own_process

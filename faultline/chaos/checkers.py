@@ -242,6 +242,14 @@ def _applicable_checkers(history: Sequence[Operation]) -> dict[str, NamedChecker
     return counts | own | LEFTOVERS
 
 
+def _caveat(history: Sequence[Operation]) -> str:
+    """Say what the verdict does not cover. A chaos run has clients only for the word count."""
+    kinds = {operation.kind for operation in history}
+    if NONE in kinds:
+        return "no history was checked"
+    return "no history was checked for your programs" if "ready" in kinds else ""
+
+
 def client_reads(history: Sequence[Operation]) -> list[Operation]:
     """Return the clients' reads, ignoring any that failed because the job did not exist yet."""
     return [
@@ -281,16 +289,18 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     unknown_reason, note = last_fault(asked, evidence) if asked else ("", "")
     if planned and not hits:
         unknown_reason = "no fault took effect, so the run proves nothing"
+    caveat = _caveat(history)
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
         [
             *filter(None, [unknown_reason]),
             *(text for check in checks.values() for text in check.unseen),
         ],
-        "all checks passed",
+        f"the cluster recovered, but {caveat}" if caveat else "all checks passed",
     )
     return {
         **replace(verdict, evidence=replace(evidence, notes=[note] if note else [])).as_json(),
+        "caveat": caveat,
         "findings": {name: check.wrong for name, check in checks.items()},
         "seen": {name: check.seen for name, check in checks.items()},
         "unseen": {name: check.unseen for name, check in checks.items()},

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,7 +18,9 @@ from faultline.faults.table import KINDS
 from faultline.history import operation as history
 from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
-from faultline.runs.folder import HISTORY, Run, RunError, RunFolders
+from faultline.runs.folder import RunError, RunFolders
+from faultline.runs.lookup import find_run
+from faultline.runs.run import HISTORY, Run
 from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import TextOption, one_of
@@ -77,8 +79,7 @@ def chaos(
     )
     if schedule and replay:
         raise UsageError("--schedule and --replay cannot be used together.")
-    run_folders = RunFolders(inventory.runs.folder)
-    written = _written(run_folders, schedule, replay, workloads) if schedule or replay else None
+    written = _written(inventory, schedule, replay, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
     if counts and not inputs and not capabilities(inventory).is_local:
         raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
@@ -103,10 +104,9 @@ def chaos(
     return replace(result, text=())  # already printed after each run
 
 
-def check(inventory: Inventory, name: TextOption) -> Result[Checked]:
-    run_folders = RunFolders(inventory.runs.folder)
-    run = run_folders.find(name) if name else _latest(run_folders)
-    recorded = _file(run_folders, run.name, HISTORY)
+def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[Checked]:
+    run = find_run(name, open_inventory) if name else _latest(open_inventory())
+    recorded = _file(run, HISTORY)
     if run.facts["kind"] == "history":
         verdict = judge(history.read(recorded, HISTORY), **run.facts.get("given", {}))
         answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
@@ -115,23 +115,24 @@ def check(inventory: Inventory, name: TextOption) -> Result[Checked]:
     return Verdict(found["verdict"], found["reason"]).result(found, ["\n".join(lines(found))])
 
 
-def _latest(run_folders: RunFolders) -> Run:
+def _latest(inventory: Inventory) -> Run:
     """Return the latest run that contains a history. Raises RunError if there is none."""
-    for run in run_folders.all():
+    for run in RunFolders(inventory.runs.folder).all():
         if run.facts["kind"] in ("chaos", "history"):
             return run
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
 
 
 def _written(
-    run_folders: RunFolders, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
+    inventory: Inventory, schedule: TextOption, replay: TextOption, workloads: Sequence[str]
 ) -> Scenario:
     """Load a built-in scenario, a scenario file or the scenario from an earlier run.
 
     Raises UsageError or RunError if the scenario is missing or invalid.
     """
     if replay:
-        return scenario.load(_file(run_folders, replay, SCENARIO), replay, workloads)
+        run = find_run(replay, lambda: inventory)
+        return scenario.load(_file(run, SCENARIO), replay, workloads)
     built_in = {path.stem: path for path in SCENARIOS.glob("*.toml")}
     path = built_in.get(str(schedule), Path(str(schedule)))
     try:
@@ -143,10 +144,9 @@ def _written(
         ) from None
 
 
-def _file(run_folders: RunFolders, name: str, file: str) -> str:
-    run = run_folders.find(name)
+def _file(run: Run, file: str) -> str:
     try:
-        with run_folders.as_owner():
+        with RunFolders(run.path).as_owner():
             return (run.path / file).read_text("utf-8")
     except RunError:
         raise RunError(f"{run.name} is not a chaos run (it has no {file}).") from None

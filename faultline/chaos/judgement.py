@@ -8,8 +8,8 @@ from typing import Any, NotRequired, TypedDict, cast
 from faultline.chaos import checkers
 from faultline.history import operation as history
 from faultline.history.evidence import Evidence
-from faultline.history.verdict import UNKNOWN
-from faultline.runs.folder import HISTORY
+from faultline.history.verdict import UNKNOWN, VALID
+from faultline.runs.run import HISTORY
 from provision.reporting.formats import plural
 
 #: Maximum number of findings to print for each checker.
@@ -19,6 +19,7 @@ SHOWN = 5
 class Judgement(TypedDict):
     """The verdict from `checkers.judge`, together with a summary of the run.
 
+    - ``caveat``: says that no history was checked, if a program had no clients. Otherwise empty.
     - ``faults``: how many faults of each kind took effect.
     - ``failed``: the steps that did not take effect.
     - ``figures``: statistics for the slow-job workload (see `Work.prove`).
@@ -28,6 +29,7 @@ class Judgement(TypedDict):
     run: str
     verdict: str
     reason: str
+    caveat: str
     witness: list[dict[str, Any]]
     evidence: dict[str, Any]
     findings: dict[str, list[str]]
@@ -75,7 +77,10 @@ def lines(judged: Judgement) -> list[str]:
     )
     has_work = checkers.COUNTS.keys() <= judged["findings"].keys()
     work = f"{plural(len(judged['jobs']), 'job')}, {reads}, " if has_work else ""
-    texts = [f"{judged['run']}{seed}: {judged['verdict']}: {work}faults: {faults or 'none'}"]
+    verdict = judged["verdict"]
+    if verdict == VALID and judged["caveat"]:
+        verdict = f"{VALID if has_work else 'recovered'}, but {judged['caveat']}"
+    texts = [f"{judged['run']}{seed}: {verdict}: {work}faults: {faults or 'none'}"]
     texts += [f"  failed step: {text}" for text in judged["failed"]]
     if figures := judged["figures"]:
         texts.append("  " + ", ".join(f"{name}: {number}" for name, number in figures.items()))
@@ -90,6 +95,8 @@ def lines(judged: Judgement) -> list[str]:
             texts += [f"           {text}" for text in reasons[:SHOWN]]
             if len(reasons) > SHOWN:
                 texts.append(f"           and {len(reasons) - SHOWN} more")
+    if judged["caveat"]:
+        texts.append("  skipped  what your clients saw (check it with `fab record-history`)")
     if has_work:
         texts += Evidence.of_json(judged["evidence"]).lines(0)
     if "smallest" in judged:

@@ -18,7 +18,8 @@ from faultline.chaos.scenario import LONGEST, NONE, Scenario, Step
 from faultline.chaos.work import Files
 from faultline.history.shrinking import shrink
 from faultline.history.verdict import INVALID
-from faultline.runs.folder import HISTORY, VERDICT, RunFolders, folder_name
+from faultline.runs.folder import RunFolders, folder_name
+from faultline.runs.run import HISTORY, VERDICT
 from provision.build.cache import version
 from provision.inventory.model import Inventory
 from provision.reporting.formats import plural

@@ -13,7 +13,7 @@ from typing import Any
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import Kind
 from faultline.faults.table import KINDS
-from faultline.runs.folder import Run
+from faultline.runs.run import Run
 from faultline.wc_client.hosts import Answer
 from provision.reporting.formats import plural
 

@@ -16,7 +16,7 @@ from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import max_rate, starting, summary, view
 from faultline.runs import recorded
-from faultline.runs.folder import SHED
+from faultline.runs.run import SHED
 from faultline.wc_client import drift
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.hosts import split_results

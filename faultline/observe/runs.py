@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 import webbrowser
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypedDict
 
 from faultline.jobs.state.job_names import is_named
-from faultline.runs.folder import LATEST, NO_RUNS_HINT, Run, RunError, RunFolders
+from faultline.runs.folder import LATEST, NO_RUNS_HINT, RunError, RunFolders
+from faultline.runs.lookup import find_run
+from faultline.runs.run import Run
 from provision.build.extras import install_command
 from provision.inventory.model import Inventory
 from provision.reporting.formats import format_age, format_duration, format_size
@@ -35,12 +37,10 @@ def runs(inventory: Inventory) -> Result[Runs]:
     return Result(Runs(runs=rows), _text(rows) if rows else [none])
 
 
-def remove(inventory: Inventory, name: str, listener: Listener, *, yes: bool) -> Result[Runs]:
-    folder = RunFolders(inventory.runs.folder)
-    run = folder.find(name)
+def remove(run: Run, listener: Listener, *, yes: bool) -> Result[Runs]:
     if not yes:
         listener.confirm("runs --delete", f"Remove {run.path}?")
-    folder.remove(run)
+    RunFolders(run.path.parent).remove(run)
     return Result(Runs(deleted=run.name), [f"removed {run.path}"])
 
 
@@ -80,14 +80,19 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
 
 
 def timeline(
-    inventory: Inventory, run: str | None, job: str | None, listener: Listener, *, show: bool
+    open_inventory: Callable[[], Inventory],
+    run: str | None,
+    job: str | None,
+    listener: Listener,
+    *,
+    show: bool,
 ) -> Result[Timeline]:
     """Draw a run's timeline, and open it in a browser if ``show`` is true.
 
     The default is the latest run of ``job``, or the latest run overall if no job is given.
     """
-    folder = RunFolders(inventory.runs.folder)
-    selected = _run_of(inventory, folder, job) if job else folder.find(run or LATEST)
+    selected = _run_of(open_inventory(), job) if job else find_run(run or LATEST, open_inventory)
+    folder = RunFolders(selected.path.parent)
     if selected.facts["kind"] == "chaos":
         raise RunError(_no_timeline(selected, folder))
     try:
@@ -118,14 +123,15 @@ def _no_timeline(chaos: Run, folder: RunFolders) -> str:
     """
     text = f"{chaos.name} is a chaos run, which has no timeline."
     jobs = f"{chaos.facts['name']}-"
-    names = [run.name for run in folder.all() if run.facts["name"].startswith(jobs)]
+    names = [str(run.path) for run in folder.all() if run.facts["name"].startswith(jobs)]
     if names:
         return f"{text} Use --run to plot one of the jobs that it ran: {', '.join(names)}."
     return f"{text} Use --run to choose another run from `fab runs`."
 
 
-def _run_of(inventory: Inventory, folder: RunFolders, job: str) -> Run:
+def _run_of(inventory: Inventory, job: str) -> Run:
     """Return a job's latest recorded run. If it is missing or incomplete, record it now."""
+    folder = RunFolders(inventory.runs.folder)
     run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
     if run and run.facts["ended"]:
         return run

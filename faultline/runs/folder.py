@@ -1,7 +1,8 @@
 """Write, list, read and delete run directories, which are named `runs/NAME-YYYYMMDD-HHMMSS/`.
 
 `run.json` is written last, so its presence means that the run is complete. Directories without it
-are never deleted. `runs/latest` is a symlink to the most recently started run.
+are never deleted. `runs/latest` is a symlink to the most recently started run. Several processes
+can share one `runs/` directory.
 """
 
 from __future__ import annotations
@@ -12,17 +13,17 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import Any
 
+from faultline.runs.run import RUN, Run
 from provision.inventory.fields import nearest
 from provision.reporting.exit_codes import CommandError
 from provision.user_files.owner import acting_as_owner
 
-RUN, SHED, VERDICT, LATEST = "run.json", "shed.csv", "verdict.json", "latest"
-HISTORY = "history.jsonl"
+LATEST = "latest"
 NO_RUNS_HINT = (
     "Runs are recorded by `fab start-job` and `fab record-history`. To plot a job that ran in the "
     "background, run `fab timeline --job NAME`."
@@ -33,50 +34,6 @@ class RunError(CommandError):
     """A run could not be found, written or deleted."""
 
     kind = "run"
-
-
-@dataclass(frozen=True)
-class Run:
-    """A run's directory and its parsed run.json.
-
-    To read the run's other files, use the `RunFolders.as_owner` context manager.
-    """
-
-    path: Path
-    facts: dict[str, Any]
-
-    @property
-    def name(self) -> str:
-        return self.path.name
-
-    @property
-    def verdict(self) -> str:
-        """The verdict ("valid", "invalid" or "unknown"), or an empty string if not verified."""
-        return str((_json(self.path / VERDICT) or {}).get("verdict", ""))
-
-    @property
-    def reason(self) -> str:
-        """The reason for the verdict, or an empty string."""
-        return str((_json(self.path / VERDICT) or {}).get("reason", ""))
-
-    @property
-    def unseen(self) -> list[str]:
-        """Warnings that the run is incomplete or that some replicas were not verified.
-
-        This list does not include warnings about missing measurements.
-        """
-        texts = []
-        if not self.facts.get("ended", True):
-            texts.append("recorded while still running")
-        elif not self.facts.get("figures", {}).get("complete", True):
-            texts.append("not all splits were counted")
-        without = (_json(self.path / VERDICT) or {}).get("without")
-        return texts + ([f"{', '.join(without)} not verified"] if without else [])
-
-    @property
-    def size(self) -> int:
-        """The total size of the run's files, in bytes."""
-        return sum(file.stat().st_size for file in self.path.iterdir())
 
 
 def folder_name(name: str, start: float) -> str:
@@ -103,9 +60,10 @@ class RunFolders:
         """Return all runs, newest first."""
         with self.as_owner():
             paths = [path for path in self.path.glob("*") if not path.is_symlink()]
-            runs = [Run(path, facts) for path in paths if (facts := _json(path / RUN))]
-        of_faultline = [run for run in runs if "faultline" in run.facts.get("versions", {})]
-        return sorted(of_faultline, key=lambda run: float(run.facts["start"]), reverse=True)
+            # Another process's temporary link can disappear and reappear while we look at it.
+            paths = [path for path in paths if not path.name.startswith(f".{LATEST}.")]
+            runs = [run for path in paths if (run := Run.load(path))]
+        return sorted(runs, key=lambda run: float(run.facts["start"]), reverse=True)
 
     def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
         """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""
@@ -113,7 +71,7 @@ class RunFolders:
         return next((run for run in of_cluster if jobs(run.facts["name"])), None)
 
     def find(self, name: str) -> Run:
-        """Find a run by name or path. "latest" selects the most recently started run."""
+        """Find a run in this directory. "latest" selects the most recently started run."""
         runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
         if not runs:
             raise RunError(f"There are no runs in {self.path.absolute()} yet. {NO_RUNS_HINT}")
@@ -128,8 +86,10 @@ class RunFolders:
         path = self.path / name
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
-        with self.as_owner():  # an existing directory may have a different owner
-            path.mkdir(exist_ok=True)
+        # The run's directory may have a different owner. The lock keeps it from being pruned.
+        with self._lock(fcntl.LOCK_SH), RunFolders(path).as_owner():
+            if RUN in files:  # otherwise, this could recreate part of a pruned run
+                path.mkdir(exist_ok=True)
             for file, content in files.items():
                 unfinished = path / f".{file}.{os.getpid()}"
                 unfinished.write_bytes(content.encode() if isinstance(content, str) else content)
@@ -139,14 +99,31 @@ class RunFolders:
     def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
         """Write a new run, prune old runs, and return the new run's path."""
         name = folder_name(facts["name"], facts["start"])
+        if facts["kind"] == "history":
+            name = self._claim(name, facts["start"])
         path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
         self.prune(path, keep)
         return path
 
-    def remove(self, run: Run) -> None:
+    def _claim(self, name: str, start: float) -> str:
+        """Reserve a directory, numbering its name if another run started in the same second."""
         with self.as_owner():
+            self.path.mkdir(parents=True, exist_ok=True)
+            for number in count(1):
+                path = self.path / (name if number == 1 else f"{name}-{number}")
+                with suppress(FileExistsError):
+                    path.mkdir()
+                    break
+                if (run := Run.load(path)) and run.facts["start"] == start:
+                    break  # the same history is being recorded again
+        return path.name
+
+    def remove(self, run: Run) -> None:
+        with self._lock(fcntl.LOCK_SH), self.as_owner():
             shutil.rmtree(run.path)
-        self.prune()
+            link = self.path / LATEST
+            if link.is_symlink() and os.readlink(link) == run.name:
+                self._link_latest()
 
     @contextmanager
     def holding(self, keep: int) -> Iterator[None]:
@@ -182,29 +159,25 @@ class RunFolders:
         """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
 
         The newly recorded run (``written``) is always kept, as are runs with an invalid verdict.
-        Nothing is deleted if ``keep`` is 0 or if a command has blocked pruning with `holding`.
+        Nothing is deleted if ``keep`` is 0 or if another command is using the directory.
         """
-        runs = self.all()
-        link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
         with self._lock(fcntl.LOCK_EX | fcntl.LOCK_NB) as is_free, self.as_owner():
-            old = [run for run in runs if run.path != written][keep - 1 :] if keep else []
-            old = [run for run in old if is_free and run.verdict != "invalid"]
-            remaining = [run for run in runs if run not in old]
-            for run in old:
-                shutil.rmtree(run.path)
-            if link.exists() and not link.is_symlink():
-                return  # do not overwrite a user's file
-            if remaining:
-                new_link.symlink_to(remaining[0].name)
+            if keep and is_free:
+                for run in [run for run in self.all() if run.path != written][keep - 1 :]:
+                    if run.verdict != "invalid":
+                        shutil.rmtree(run.path)
+            self._link_latest()
+
+    def _link_latest(self) -> None:
+        """Point `latest` at the newest run, repeating if another process changes the runs."""
+        link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
+        if link.exists() and not link.is_symlink():
+            return  # do not overwrite a user's file
+        linked = None
+        while (newest := next((run.name for run in self.all()), "")) != linked:
+            if newest:
+                new_link.symlink_to(newest)
                 new_link.replace(link)
             else:
                 link.unlink(missing_ok=True)
-
-
-def _json(path: Path) -> dict[str, Any] | None:
-    """Read a JSON object from a file. Returns None if the file is missing or malformed."""
-    try:
-        content = json.loads(path.read_text())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
-        return None
-    return content if isinstance(content, dict) else None
+            linked = newest

@@ -10,15 +10,15 @@ from heapq import nlargest
 from pathlib import Path
 from typing import Any, TypedDict, cast
 
-from faultline.faults.recorded_faults import history
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation, read
 from faultline.history.verdict import Verdict
 from faultline.runs.events import Event, event, of_fault
-from faultline.runs.folder import HISTORY, VERDICT, RunFolders
+from faultline.runs.folder import RunFolders
+from faultline.runs.history_faults import faults_during
+from faultline.runs.run import HISTORY, VERDICT
 from faultline.runs.seconds import PERCENTILES, csv_text, percentiles
 from provision.build.cache import version
-from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
@@ -28,8 +28,6 @@ from provision.user_files.text_file import read_text
 Row = dict[str, float | None]
 #: Operations slower than LONG_SECONDS appear as events. Only the slowest SHOWN are included.
 LONG_SECONDS, SHOWN = 0.2, 20
-#: A fault that starts this long after the last operation is assumed to belong to another test.
-LATER_SECONDS = 60.0
 #: The maximum number of rows in samples.csv, and of per-client lanes for lost writes.
 ROWS, LANES = 3600, 8
 
@@ -53,23 +51,12 @@ def record_history(
 ) -> Result[Recorded]:
     """Check and record a history. The command succeeds regardless of the verdict."""
     operations, texts = _operations(file), _logs(logs) if logs else {}
-    start, end = _span(operations)
-    with Hosts(inventory) as hosts:
-        found, failed = split_results(
-            hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
-        )
-    missing = {host: str(error) for host, error in failed.items()}
-    later = [one for own in found.values() for one in own if one["began"] <= end + LATER_SECONDS]
-    faults = [one for one in later if one["began"] <= end] or later  # all faults may have been late
+    faults, missing = faults_during(inventory, *_span(operations), listener)
     gaps = [f"the fault history could not be read from {format_list(missing)}"] if missing else []
     names = {host.name for host in inventory.hosts}  # `cluster.clients` uses names like h1 and h1.2
     clients = [p for p in {one.process for one in operations} if p.partition(".")[0] in names]
     verdict = judge(operations, faults=faults, clients=sorted(clients), gaps=gaps)
     path = keep_history(inventory, file.stem, operations, verdict, texts, missing)
-    for host, reason in missing.items():
-        listener.warn(
-            f"Cannot read the fault history from {host}: {reason.removeprefix(f'{host}: ')}"
-        )
     answer = cast(Recorded, {"run": path.name, "missing": missing, **verdict.as_json()})
     hint = f"Run `fab timeline --run {path.name}` to plot the history."
     return Result(answer, [str(verdict), str(path), hint])

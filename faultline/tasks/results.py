@@ -1,11 +1,12 @@
 """Commands that read results, verify them and reconcile replicas."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 from faultline.jobs import option_values as allowed
 from faultline.tasks.command import Commands, command, own_process
-from faultline.tasks.options import File, Hosts, Job, Number, Several, Text, Value
+from faultline.tasks.options import File, Hosts, Job, Number, Several, Text, Value, path_of
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import listed
 from provision.named_inventory import named_host, named_hosts
@@ -248,7 +249,7 @@ class ResultCommands(Commands):
     def runs(
         self,
         *,
-        delete: Annotated[Text, "Delete the run with this name."] = None,
+        delete: Annotated[File, Value("RUN"), "Delete the run with this name or path."] = None,
         yes: Annotated[bool, "Do not ask for confirmation."] = False,
     ) -> "Result[Runs]":
         """List recorded runs, newest first.
@@ -256,20 +257,21 @@ class ResultCommands(Commands):
         Example: fab runs --delete books-20261121-163542
         """
         from faultline.observe import runs
+        from faultline.runs.lookup import find_run
 
-        inventory = self._open(reaches_hosts=False)
-        return (
-            runs.remove(inventory, delete, self._listener, yes=yes)
-            if delete
-            else runs.runs(inventory)
-        )
+        open_inventory = partial(self._open, reaches_hosts=False)
+        if delete:
+            return runs.remove(find_run(str(delete), open_inventory), self._listener, yes=yes)
+        return runs.runs(open_inventory())
 
     @own_process
     @command
     def timeline(
         self,
         *,
-        run: Annotated[Text, "Run name as listed by `fab runs` (default: the latest)."] = None,
+        run: Annotated[
+            File, Value("RUN"), "A run's path, or its name in `fab runs` (default: the latest)."
+        ] = None,
         job: Annotated[Text, "Plot this job's latest run, recording it first if necessary."] = None,
         open: Annotated[bool, "Open the page in a browser."] = False,
     ) -> "Result[Timeline]":
@@ -281,4 +283,5 @@ class ResultCommands(Commands):
 
         if run and job:
             raise UsageError("--run and --job cannot be used together.")
-        return timeline(self._open(reaches_hosts=bool(job)), run, job, self._listener, show=open)
+        open_inventory = partial(self._open, reaches_hosts=bool(job))
+        return timeline(open_inventory, path_of(run), job, self._listener, show=open)

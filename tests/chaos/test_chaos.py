@@ -22,7 +22,8 @@ from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
 from faultline.history.recording import History
 from faultline.history.shrinking import shrink
 from faultline.observe.runs import timeline
-from faultline.runs.folder import RUN, RunError, RunFolders
+from faultline.runs.folder import RunError, RunFolders
+from faultline.runs.run import RUN
 from provision.inventory.model import load
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.printer import Printer
@@ -78,6 +79,13 @@ def test_own_programs_are_ready_in_the_end() -> None:
     wrong_one = replace(ready, value=["h1: node is not ready: it does not run"])
     assert wrong([waited, wrong_one, settled]) == wrong_one.value
     assert judge([waited, ready])["verdict"] == "unknown"
+
+
+def test_a_word_count_does_not_vouch_for_user_programs() -> None:
+    assert judge(run(*READS, FINAL))["caveat"] == ""
+    judged = judge(run(*READS, FINAL, Operation("work", "ready", "h1", 9, 9, OK, [])))
+    assert judged["verdict"] == "valid"
+    assert "no history was checked for your programs" in judged["reason"]
 
 
 @pytest.mark.parametrize(
@@ -153,7 +161,7 @@ def test_a_timeline_of_a_chaos_run_is_refused(tmp_path: Path) -> None:
 
     def refusal() -> str:
         with pytest.raises(RunError) as refused:
-            timeline(load(str(inventory)), "chaos-1-at", None, Listener(), show=False)
+            timeline(lambda: load(inventory), "chaos-1-at", None, Listener(), show=False)
         return str(refused.value)
 
     for name, kind in (("chaos-1", "chaos"), ("chaos-12-1", "job"), ("chaos-1-1", "job")):

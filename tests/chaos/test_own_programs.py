@@ -76,3 +76,7 @@ def test_chaos_judges_what_is_left(cluster: TestCluster, tmp_path: Path) -> None
     assert run["faults"] == {"kill": 1, "pause": 1, "partition": 1}
     assert run["verdict"] == "valid"
     assert list(run["seen"].values()) == [3, 3, 3]
+    # Expect every report of the verdict to say that no history was checked.
+    assert "no history was checked" in run["reason"]
+    assert "no history was checked" in cluster.fab("check").stdout.splitlines()[0]
+    assert "no history was checked" in cluster.fab("runs").stdout

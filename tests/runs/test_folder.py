@@ -6,11 +6,13 @@ import json
 import os
 import tempfile
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from faultline.runs.folder import RUN, VERDICT, RunError, RunFolders
+from faultline.runs.folder import RunError, RunFolders
+from faultline.runs.run import RUN, VERDICT
 from tests.machine import needs_root
 
 NOBODY = 65534
@@ -89,6 +91,27 @@ def test_invalid_runs_stay_and_those_of_a_running_command(runs: RunFolders) -> N
     assert [run.name for run in runs.all()] == ["5", "4", "3", "before", "invalid"]
     runs.prune(write(runs, "next", 6), keep=2)
     assert [run.name for run in runs.all()] == ["next", "5", "invalid"]
+
+
+def add_histories(path: Path, keep: int, offset: float) -> None:
+    runs = RunFolders(path)
+    facts = {"name": "test", "kind": "history", "cluster": "lab", "versions": {"faultline": "0.1"}}
+    for second in range(30):
+        runs.add(facts | {"start": second + offset}, {"samples.csv": ""}, keep)
+        assert all(run.size >= 0 for run in runs.all())
+
+
+@pytest.mark.parametrize("keep", [0, 2])
+def test_processes_can_share_a_directory(runs: RunFolders, keep: int) -> None:
+    # Given four processes whose runs have the same name and start in the same seconds.
+    with ProcessPoolExecutor(4) as pool:
+        for added in [pool.submit(add_histories, runs.path, keep, n / 4) for n in range(4)]:
+            added.result()
+    # Expect a correct link, no leftovers, and no overwritten runs.
+    names = [run.name for run in runs.all()]
+    assert os.readlink(runs.path / "latest") == names[0]
+    assert set(os.listdir(runs.path)) == {"latest", *names}
+    assert keep or len(names) == 120
 
 
 @pytest.fixture

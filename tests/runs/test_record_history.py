@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -30,7 +31,35 @@ def inventory(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.fixture
+def rebooted(inventory: Path) -> Iterator[None]:
+    """Give the cluster a data directory but no namespaces, as after a reboot."""
+    loaded = load(inventory)
+    directory = Path(loaded.cluster_folder(loaded.hosts[0]))
+    directory.mkdir(parents=True)
+    yield
+    directory.rmdir()
+
+
 @needs_root
+def test_an_unprovisioned_cluster_does_not_affect_the_verdict(inventory: Path) -> None:
+    history = faultline.History()
+    with history.write("x", 1):
+        pass
+    with history.read("x") as found:
+        found.value = 1
+    file = history.save(inventory.with_name("test_lock-fenced-1.5.jsonl"))
+    cluster = faultline.Cluster(inventory)
+    recorded = cluster.record_history(file)
+    assert (recorded["verdict"], recorded["missing"]) == ("valid", {})
+    assert recorded["run"].startswith("test_lock-fenced-1.5-")
+    assert cluster.check(run=recorded["run"])["verdict"] == "valid"
+    # If the same history is recorded again, expect it to replace its run.
+    assert cluster.record_history(file)["run"] == recorded["run"]
+
+
+@needs_root
+@pytest.mark.usefixtures("rebooted")
 def test_a_history_becomes_a_run(inventory: Path, tmp_path: Path) -> None:
     """Given a history with an error, and no hosts. Expect the run to name the hosts whose faults
     it lacks, and its verdict to be the same when it is judged again."""
@@ -72,6 +101,7 @@ def test_operations_in_a_timeline() -> None:
 
 
 @needs_root
+@pytest.mark.usefixtures("rebooted")
 def test_a_history_without_its_faults_is_unknown(inventory: Path, tmp_path: Path) -> None:
     """Given right answers that are a century apart. Expect a timeline of the usual size."""
     write = Operation("a", "write", "x", START, START + 1, OK, 1)

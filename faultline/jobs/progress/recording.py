@@ -24,8 +24,9 @@ from typing import TYPE_CHECKING, Any
 
 from faultline.jobs.progress import job_progress, job_results
 from faultline.runs import recorded
-from faultline.runs.folder import SHED, VERDICT, RunError, RunFolders, folder_name
+from faultline.runs.folder import RunError, RunFolders, folder_name
 from faultline.runs.recorded import RunData
+from faultline.runs.run import SHED, VERDICT
 from faultline.runs.seconds import PARTS, csv_text, merged, seconds
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.build.cache import version

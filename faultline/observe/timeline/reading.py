@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from textwrap import shorten
 from typing import Any
 
-from faultline.runs.folder import Run
+from faultline.runs.run import Run
 from provision.reporting.formats import format_duration, plural
 
 #: The maximum length of a finding, so that it fits on one line of the image.

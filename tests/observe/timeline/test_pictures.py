@@ -13,7 +13,7 @@ from faultline.jobs.progress.recording import csv_text
 from faultline.observe.timeline import chart, html, png, reading
 from faultline.observe.timeline.reading import Timeline
 from faultline.runs import events
-from faultline.runs.folder import Run
+from faultline.runs.run import Run
 from faultline.runs.seconds import rows_since, seconds
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.netns import poll

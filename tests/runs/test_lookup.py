@@ -1,0 +1,65 @@
+"""Commands accept the path of a run, whatever the current directory contains."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+import faultline
+from faultline.history.checker import judge
+from faultline.history.operation import OK, Operation
+from faultline.runs.record_history import keep_history
+from provision.inventory.model import load
+
+
+def record(project: Path, value: int) -> Path:
+    """Record a run that writes 1 and reads ``value``. Its name is the same in every project."""
+    project.mkdir()
+    inventory = project / "inventory.toml"
+    inventory.write_text(f'[cluster]\nname = "lookup"\n[runs]\nfolder = "{project}/runs"\n')
+    history = [
+        Operation("a", "write", "x", 100, 101, OK, 1),
+        Operation("a", "read", "x", 102, 103, OK, value),
+    ]
+    return keep_history(load(inventory), "test_lock-fenced-1.5", history, judge(history), {})
+
+
+@pytest.fixture
+def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A valid run in ../there. The current directory has an invalid run with the same name."""
+    record(tmp_path / "here", 2)
+    monkeypatch.chdir(tmp_path / "here")
+    monkeypatch.delenv("FAULTLINE_INVENTORY", raising=False)
+    return record(tmp_path / "there", 1)
+
+
+def test_check_accepts_a_path(run: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = faultline.Cluster()
+    # If given a path, expect that run rather than the local run with the same name.
+    for path in (run, f"../there/runs/{run.name}/", "../there/runs/latest"):
+        assert cluster.check(run=path)["run"] == run.name
+    assert cluster.run("check", "--run", run.name, codes=[1])["verdict"] == "invalid"
+    for path in ("../typo/runs/latest", "../there/runs", f"{run}/run.json"):
+        with pytest.raises(faultline.Error, match=f"{path} is not a run directory"):
+            cluster.check(run=path)
+    # If the local inventory is broken or missing, expect it not to matter.
+    Path("inventory.toml").write_text("=")
+    assert cluster.check(run=run)["run"] == run.name
+    for directory, path in ((run.parent, run.name), (run.parent, "latest"), (run, ".")):
+        monkeypatch.chdir(directory)
+        assert cluster.check(run=path)["run"] == run.name
+
+
+def test_a_copied_run_can_be_plotted_and_deleted(run: Path, tmp_path: Path) -> None:
+    # Given a copy of a run, next to an unrelated link.
+    copy = shutil.copytree(run, tmp_path / run.name)
+    (tmp_path / "latest").symlink_to("there")
+    cluster = faultline.Cluster()
+    assert cluster.timeline(run=f"../{run.name}")["png"] == str(copy / "timeline.png")
+    # If the copy is deleted, expect everything else to remain.
+    cluster.runs(delete=copy, yes=True)
+    assert sorted(os.listdir(tmp_path)) == ["here", "latest", "there"]
+    assert Path("runs", run.name).exists()
