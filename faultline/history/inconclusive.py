@@ -10,6 +10,7 @@ import math
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
+from faultline.history.errors import quote_errors
 from faultline.history.evidence import Evidence
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
 from faultline.history.values import canonical
@@ -27,11 +28,6 @@ LATE_SECONDS = 5.0
 def got_response(operation: Operation) -> bool:
     """Return True if an operation got a response, even if it was a rejected compare-and-swap."""
     return operation.result == OK or (operation.result, operation.kind) == (FAIL, "swap")
-
-
-def first_error(operations: Sequence[Operation]) -> str:
-    """Format the first error for appending to a message, or return "" if there is none."""
-    return next((f": {one.error}" for one in operations if one.error), "")
 
 
 def silent_clients(
@@ -60,7 +56,7 @@ def silent_clients(
         if not operations:
             yield f"client {name} recorded no operations"
         elif not is_renamed and not any(map(got_response, operations)):
-            yield f"client {name} never got a response{first_error(operations)}"
+            yield f"client {name} never got a response{quote_errors(operations)}"
 
 
 def is_change_seen(operations: Sequence[Operation]) -> bool:
@@ -95,7 +91,7 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     earlier = _longest_outage([one for one in operations if one.ended <= last])
     if earlier >= OUTAGE_SECONDS and seconds <= 3 * earlier:
         return ""
-    return f"the last {len(unanswered):,} {unit} got no response{first_error(unanswered)}"
+    return f"the last {len(unanswered):,} {unit} got no response{quote_errors(unanswered)}"
 
 
 def _longest_outage(operations: Sequence[Operation]) -> float:

@@ -20,7 +20,9 @@ from provision.reporting.formats import plural, sentence
 OK, FAIL, UNKNOWN = "ok", "fail", "unknown"
 #: The values of ``kind`` that the consistency checkers support. Chaos runs use additional kinds.
 REGISTERS, SETS = ("write", "read", "swap"), ("add", "read_all")
-READS = ("read", "read_all")
+COUNTERS = ("increment", "read_counter")
+KINDS = REGISTERS + SETS + COUNTERS
+READS = ("read", "read_all", "read_counter")
 #: The range of plausible Unix timestamps, covering the years 2001 to 2286.
 EARLIEST, LATEST = 1e9, 1e10
 #: Values longer than this many characters are truncated for display.
@@ -36,7 +38,7 @@ class Operation:
     - ``of``: the key, job or command that it applies to.
     - ``began``, ``ended``: seconds since the epoch, or since the start of a chaos run.
     - ``result``: "ok", "fail" (it had no effect) or "unknown" (it may have had an effect).
-    - ``value``: the value written or read, or [old, new] for a swap.
+    - ``value``: the value written or read, the amount of an increment, or [old, new] for a swap.
     - ``error``: why the operation did not succeed.
     """
 
@@ -161,7 +163,7 @@ def _require_known(line: _Line) -> None:
         raise ValueError(
             f"'ended' must be in seconds since 1970, got {line.ended:.0f}.{next(hints, '')}"
         )
-    if line.kind not in REGISTERS and line.kind not in SETS:
-        raise ValueError(f"'kind' must be one of {', '.join(REGISTERS + SETS)}, got {line.kind!r}.")
+    if line.kind not in KINDS:
+        raise ValueError(f"'kind' must be one of {', '.join(KINDS)}, got {line.kind!r}.")
     if line.value is ... and line.kind not in READS:
         raise ValueError(f"The {line.kind} operation is missing the 'value' key.")

@@ -16,7 +16,17 @@ from typing import Any
 from faultline.history.checker import judge
 from faultline.history.environment import Environment
 from faultline.history.journal import BEGUN, ENDED, Journal
-from faultline.history.operation import FAIL, OK, READS, REGISTERS, SETS, UNKNOWN, Operation, read
+from faultline.history.operation import (
+    FAIL,
+    KINDS,
+    OK,
+    READS,
+    REGISTERS,
+    SETS,
+    UNKNOWN,
+    Operation,
+    read,
+)
 from faultline.history.values import plain
 from faultline.history.verdict import Verdict
 
@@ -47,8 +57,8 @@ class History:
             read.value = store.get("x")
         assert history.judge()
 
-    Use `write`, `read` and `swap` for registers, and `add` and `read_all` for sets. A history can
-    be shared between threads and forked processes.
+    Use `write`, `read` and `swap` for registers, `add` and `read_all` for sets, and `increment` and
+    `read_counter` for counters. A history can be shared between threads and forked processes.
 
     If a block raises an exception, the checker assumes that the operation may or may not have taken
     effect. OSError, HTTPException and any types in ``no_answer`` are treated as a missing response
@@ -168,14 +178,29 @@ class History:
         """
         return self._ask("read_all", key)
 
+    def increment(self, key: object, amount: int = 1) -> AbstractContextManager[Operation]:
+        """Return a context manager that records adding ``amount`` to the counter ``key``.
+
+        Counters start at 0. Use a negative amount for a decrement.
+        """
+        return self._ask("increment", key, amount)
+
+    def read_counter(self, key: object) -> AbstractContextManager[Operation]:
+        """Return a context manager that records a read of the counter ``key``.
+
+        In the block, set the operation's `value` to the result. Every client should read the
+        counter after the last increment, once the replicas have had time to converge.
+        """
+        return self._ask("read_counter", key)
+
     def judge(self, seconds: float = 60) -> Verdict:
-        """Check all registers and sets, and return a `Verdict`.
+        """Check all registers, sets and counters, and return a `Verdict`.
 
         Only a valid verdict is truthy, so you can write `assert history.judge()`. In a test that
         uses the `faultline_cluster` fixture, the test's faults are taken into account. The verdict
         is unknown if there is too little evidence, or if the check takes longer than ``seconds``.
         """
-        return self._judge(REGISTERS + SETS, seconds)
+        return self._judge(KINDS, seconds)
 
     def judge_registers(self, seconds: float = 60) -> Verdict:
         """Check that the register operations are linearizable. See `judge` for details."""

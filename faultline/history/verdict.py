@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from faultline.history.evidence import Circumstances, Evidence
@@ -14,6 +15,14 @@ VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
 #: The maximum number of reasons to list in a verdict.
 REASONS = 5
 A = TypeVar("A", bound=Mapping[str, object])
+
+
+def abridged(reasons: Sequence[str]) -> list[str]:
+    """Return the first few distinct reasons, followed by a count of the rest."""
+    shown = [*dict.fromkeys(reasons)]
+    if len(shown) > REASONS:
+        shown[REASONS:] = [f"and {len(shown) - REASONS:,} more"]
+    return shown
 
 
 @dataclass(frozen=True, repr=False)
@@ -40,12 +49,21 @@ class Verdict:
     @classmethod
     def of(cls, wrong: Sequence[str], inconclusive: Sequence[str], right: str = "") -> Verdict:
         """Combine findings into a verdict. Violations take precedence over inconclusive checks."""
-        reasons = [*dict.fromkeys(wrong or inconclusive)]
-        if len(reasons) > REASONS:
-            reasons[REASONS:] = [f"and {len(reasons) - REASONS:,} more"]
+        reasons = abridged(wrong or inconclusive)
         reasons[:-1] = [reason.removesuffix(".") for reason in reasons[:-1]]
         return cls(
             INVALID if wrong else UNKNOWN if inconclusive else VALID, "; ".join(reasons) or right
+        )
+
+    @classmethod
+    def of_violations(cls, violations: Sequence[Verdict]) -> Verdict:
+        """Combine invalid verdicts into one. Losses come first, starting with the earliest."""
+        ordered = sorted(violations, key=lambda one: one.lost[0].ended if one.lost else math.inf)
+        shown = {id(one): one for found in ordered[:REASONS] for one in found.witness}
+        return replace(
+            cls.of([found.reason for found in ordered], ()),
+            witness=tuple(sorted(shown.values(), key=lambda one: one.began)),
+            lost=tuple(one for found in ordered for one in found.lost),
         )
 
     def __bool__(self) -> bool:

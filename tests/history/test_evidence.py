@@ -183,3 +183,32 @@ def test_many_clients_and_faults_fit_a_screen() -> None:
     assert len(lines) < 20
     assert ["0", "0", "4", "silent"] in map(str.split, lines)
     assert len(verdict.as_json()["evidence"]["clients"]) == 101
+
+
+@pytest.mark.parametrize(
+    ("update", "read"), [("add", "read_all"), ("increment", "read_counter"), ("write", "read")]
+)
+@pytest.mark.parametrize("first", [OK, UNKNOWN])
+def test_unknown_quotes_the_most_frequent_error_and_the_final_read(
+    update: str, read: str, first: str
+) -> None:
+    """Given an early error that repeats exactly, and a more frequent one with varying IDs."""
+    errors = ["reset", "reset", *(f"request {id} timed out" for id in ("7", "a3-ff", "0xb2"))]
+    history = [done(0, update, 1, first)]
+    history += (replace(done(n, update, n, UNKNOWN), error=e) for n, e in enumerate(errors, 2))
+    history.append(replace(done(9, read, None, FAIL), error="stream not found"))
+    verdict = judge(history)
+    assert verdict.verdict == "unknown"
+    assert "request 7 timed out (final read: stream not found)" in verdict.reason
+    assert "reset" not in verdict.reason
+
+
+def test_a_verdict_points_out_that_no_key_was_shared() -> None:
+    separate = SOUND + pairs(range(2), client="b", key="y")
+    threaded = [*separate, done(20, "read", 9, client="a/Thread-1")]
+    for verdict in (judge(separate), judge(threaded, clients=["a", "b"])):
+        assert verdict
+        assert verdict.evidence.notes == ["no two clients shared a key"]
+        assert repr(verdict).endswith("but no two clients shared a key")
+    assert not judge(SOUND + GOOD_SET).evidence.notes
+    assert not judge([*separate, done(20, "read", 9, client="b")]).evidence.notes

@@ -31,7 +31,7 @@ def test_what_other_languages_write() -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (line(kind="get"), "write, read, swap, add, read_all, got 'get'"),
+        (line(kind="get"), "write, read, swap, add, read_all, increment, read_counter, got 'get'"),
         (line(began=START * 1e3, ended=START * 1e3), "milliseconds, divide by 1,000"),
         (line(began=START * 10**9, ended=START * 10**9), "nanoseconds, divide by 1,000,000,000"),
         (line(began=0.5), "began.* since 1970, got 0.5"),

@@ -128,10 +128,9 @@ def test_sets_keep_what_was_added() -> None:
     assert judged(set(range(7))) == "valid: no violations found in 9 operations"
     assert judged(set(range(8))).startswith("valid")
     assert judged({0, 1, 2, 3, 5, 6, 7}) == (
-        "invalid: orders lost 1 of 7 acknowledged elements, including 4,"
-        " and contains 1 unacknowledged element"
+        "invalid: orders lost 1 of 7 acknowledged elements, including 4"
     )
-    assert judged(set(range(9))) == "invalid: orders contains 8, which had not been added"
+    assert judged(set(range(9))).endswith("contains 1 unexpected element (8 had not been added)")
     assert judged(None) == "unknown: orders was not read after the last element was added"
     assert judged(None, elements=range(0)) == "unknown: there was nothing to compare"
 

@@ -100,11 +100,11 @@ def test_the_last_read_of_each_client_counts() -> None:
 @pytest.mark.parametrize(
     ("steps", "said"),
     [
-        ([("add", 1), ("read_all", [1, 1, 1])], "x contains 3 copies of 1, more than were added"),
+        ([("add", 1), ("read_all", [1, 1, 1])], "3 copies of 1, more than were added"),
         ([("add", 1, FAIL), ("read_all", [1])], "add x 1 (refused)"),
         (
             [("read_all", [1]), ("add", 1), ("read_all", [1])],
-            "x contains 1, which had not been added",
+            "x contains 1 unexpected element (1 had not been added)",
         ),
         ([("add", 1), ("read_all", None)], "x lost 1 of 1"),
     ],

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from faultline.history.inconclusive import first_error
+from faultline.history.errors import quote_errors
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.steps import (
     EMPTY,
@@ -46,7 +46,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
         steps = list(steps_of(operations, deadline))
         certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
         if not any(step.expects for step in certain):
-            why = first_error([one for one in operations if one.kind == "read"])
+            why = quote_errors([one for one in operations if one.kind == "read"])
             return Verdict(UNKNOWN, f"{name} was written but never read successfully{why}")
         zones = Zones(steps, deadline)
         checker: Checker = zones.conflict

@@ -1,0 +1,47 @@
+"""The set checker reports everything that it finds, starting with losses."""
+
+from __future__ import annotations
+
+from faultline.history.checker import judge
+from faultline.history.operation import FAIL, Operation
+from tests.history.test_evidence import done, pairs
+
+ALL = list(range(12))
+ADDS = [done(n, "add", n) for n in ALL]
+
+
+def test_all_violations_are_reported_together() -> None:
+    verdict = judge([*ADDS, done(20, "read_all", [99, 0, 0, 0, 1, 1])])
+    assert verdict.reason.split("; ") == [
+        "x lost 10 of 12 acknowledged elements, including 2",
+        "x contains 2 duplicated elements (3 copies of 0, more than were added)",
+        "x contains 1 unexpected element (99 had not been added)",
+    ]
+    assert [one.kind for one in verdict.witness] == ["add", "add", "read_all"]
+
+
+def test_one_read_does_not_hide_the_losses_of_another() -> None:
+    """Expect the losses of all final reads, which do not include the unexpected element."""
+    values = {"a": 5, "b": [*ALL, 3, 99], "c": ALL[:-1], "d": ALL[1:]}
+    reads = [done(at, "read_all", values[c], client=c) for at, c in enumerate(values, 20)]
+    verdict = judge(ADDS + reads)
+    assert verdict.reason.startswith("x lost 2 of 12 acknowledged elements, including 0; ")
+    assert [add.value for add in verdict.lost] == [0, 11]
+
+
+def test_one_key_does_not_hide_the_losses_of_another() -> None:
+    def duplicates(keys: str) -> list[Operation]:
+        adds = [done(0, "add", 1, key=key) for key in keys]
+        return adds + [done(1, "read_all", [1, 1], key=key) for key in keys]
+
+    register = [*pairs(range(2), key="r"), done(3, "read", 0, key="r")]
+    verdict = judge([*duplicates("abcdefg"), *register, *ADDS, done(20, "read_all", [])])
+    assert verdict.reason.startswith("x lost 12 of 12")
+    assert "on r are not linearizable" in judge(duplicates("a") + register).reason
+
+
+def test_a_failed_final_read_is_pointed_out() -> None:
+    reads = [done(0, "read_all", [], client="b"), done(20, "read_all", None, FAIL, "b")]
+    verdict = judge([*ADDS, *reads, done(21, "read_all", ALL)])
+    assert verdict
+    assert verdict.evidence.notes == ["the final read of x by b failed: down"]
