@@ -136,6 +136,7 @@ def test_random_histories_match_brute_force() -> None:
             increments.append(done(at, "increment", rng.randint(-4, 4), result))
             seen = sum(one.value for one in increments if one.result != FAIL and rng.random() < 0.5)
             stale.append(done(at, "read_counter", seen, client="b"))
+        increments.append(done(9, "increment", 1))  # no stale read comes after this
         chance = {OK: 0.95, UNKNOWN: 0.5, FAIL: 0.05}
         values = [
             sum(one.value for one in increments if rng.random() < chance[one.result]) for _ in "abc"
