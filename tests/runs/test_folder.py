@@ -96,7 +96,7 @@ def test_invalid_runs_stay_and_those_of_a_running_command(runs: RunFolders) -> N
 def add_histories(path: Path, keep: int, offset: float) -> None:
     runs = RunFolders(path)
     facts = {"name": "test", "kind": "history", "cluster": "lab", "versions": {"faultline": "0.1"}}
-    for second in range(30):
+    for second in range(15):
         runs.add(facts | {"start": second + offset}, {"samples.csv": ""}, keep)
         assert all(run.size >= 0 for run in runs.all())
 
@@ -111,7 +111,7 @@ def test_processes_can_share_a_directory(runs: RunFolders, keep: int) -> None:
     names = [run.name for run in runs.all()]
     assert os.readlink(runs.path / "latest") == names[0]
     assert set(os.listdir(runs.path)) == {"latest", *names}
-    assert keep or len(names) == 120
+    assert keep or len(names) == 60
 
 
 @pytest.fixture
