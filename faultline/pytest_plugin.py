@@ -7,9 +7,10 @@ the fixture.
 from __future__ import annotations
 
 import os
+import sys
 import warnings
 from collections.abc import Generator, Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -52,11 +53,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 @pytest.fixture(scope="session")
-def _faultline_clusters() -> Iterator[Clusters]:
+def _faultline_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
     from faultline.api import Cluster  # noqa: PLC0415
     from faultline.testing.session import Clusters  # noqa: PLC0415
 
-    with closing(Clusters(Cluster)) as clusters:
+    def say(text: str) -> None:
+        capture = pytestconfig.pluginmanager.getplugin("capturemanager")
+        with capture.global_and_fixture_disabled() if capture else nullcontext():
+            sys.stderr.write(f"\n{text}\n")
+
+    with closing(Clusters(Cluster, say)) as clusters:
         yield clusters
 
 
@@ -64,7 +70,7 @@ def _faultline_clusters() -> Iterator[Clusters]:
 def faultline_cluster(
     _faultline_clusters: Clusters, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
-    """Provide a running `faultline.Cluster`.
+    """Provide a running `faultline.Cluster` that no other pytest process is using.
 
     Select the inventory with the `faultline_inventory` marker or ini option. Before each test, all
     faults are healed and your programs are restarted with empty directories. After the test, a

@@ -23,6 +23,10 @@ from provision.reporting.exit_codes import CommandError
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
+#: The suffix of each lock file on an SSH host, and who holds it. pytest has a separate lock,
+#: because it provisions and destroys the cluster while it holds that lock.
+PROVISIONING, PYTEST = "lock", "pytest.lock"
+HOLDERS = {PROVISIONING: "provision or destroy command", PYTEST: "pytest process"}
 
 # The holder deletes the file when it is done, so a lock is valid only if the path still refers to
 # the locked file. If it does not, the script retries with the new file.
@@ -45,7 +49,7 @@ class ProvisionError(CommandError):
 
 
 @contextmanager
-def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
+def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING) -> Iterator[None]:
     """Lock the given SSH hosts during the block, skipping any that are unreachable.
 
     Each lock is held by a remote command that exits when the connection closes. Raises
@@ -58,7 +62,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
     holder = shlex.quote(f"{getpass.getuser()} on {socket.gethostname()}")
 
     def path(host: Host) -> str:
-        return f"/run/faultline-{label}-{host.name}.lock"
+        return f"/run/faultline-{label}-{host.name}.{kind}"
 
     def lock(host: Host) -> Generator[str, None, None]:
         script = LOCK.format(file=path(host), seconds=ENDING_SECONDS, holder=holder)
@@ -68,7 +72,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host]) -> Iterator[None]:
                 return lines
             if line.startswith("held by "):
                 raise ProvisionError(
-                    f"{host.name}: Another provision or destroy command is using cluster {label}"
+                    f"{host.name}: Another {HOLDERS[kind]} is using cluster {label}"
                     f" (lock {line}). Wait for it to finish."
                 )
         raise ProvisionError(

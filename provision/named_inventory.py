@@ -11,6 +11,7 @@ from provision.build.cache import DATA
 from provision.connect.factory import capabilities
 from provision.connect.placement import placed
 from provision.inventory.model import Host, Inventory, load
+from provision.inventory.renaming import with_current_name
 from provision.inventory.units import ListOption, TextOption, listed
 from provision.reporting.exit_codes import UsageError
 
@@ -29,7 +30,8 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     """
     here = Path("inventory.toml")
     default = here if here.is_file() else DATA / "inventory.toml"
-    inventory = placed(load(path or os.environ.get("FAULTLINE_INVENTORY") or default))
+    inventory = load(path or os.environ.get("FAULTLINE_INVENTORY") or default)
+    inventory = placed(with_current_name(inventory))
     if reaches_hosts and capabilities(inventory).has_namespace:
         own_namespaces.enter_unless_root()
     if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":

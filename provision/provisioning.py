@@ -8,6 +8,7 @@ the steps that already completed.
 from __future__ import annotations
 
 import shlex
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TypeVar
@@ -227,13 +228,17 @@ class _Provisioning:
                 self.reporter.step(host.name, "your programs" if programs else "")
                 self.reporter.step(host.name, "")
         hosts = [] if self.options.check else texts
-        reasons, errors = readiness.wait(self.cluster, hosts, readiness.READY_SECONDS, steady=True)
+        began, seconds = time.monotonic(), self.inventory.cluster.ready_seconds
+        reasons, errors = readiness.wait(self.cluster, hosts, seconds, steady=True)
+        advice = readiness.timeout_advice(self.inventory, began)
         for host, text in texts.items():
             several = len(self.inventory.programs_of(host)) > 1
             found = {
                 name: format_not_ready(why) for name, why in reasons.get(host.name, {}).items()
             }
             failures = [f"{name}: {why}" if several else why for name, why in found.items()]
+            if failures and advice:
+                failures.insert(0, advice)
             if failure := errors.get(host.name) or "\n  ".join(failures):
                 tallies[host.name].fail(f"Could not {text}: {failure}")
                 self.reporter.event(host.name, "failed", f"Could not {text}: {failure}")

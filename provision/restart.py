@@ -1,10 +1,11 @@
 """`fab restart` and `fab wait-ready`: restart user programs and wait until they are ready."""
 
+import time
 from collections.abc import Sequence
 from typing import TypedDict
 
 from provision.connect.hosts import Hosts, split_results
-from provision.host.programs.readiness import READY_SECONDS, Reasons, wait
+from provision.host.programs.readiness import Reasons, timeout_advice, wait
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
@@ -24,9 +25,15 @@ class Readiness(TypedDict):
     errors: dict[str, str]
 
 
-def wait_ready(inventory: Inventory, seconds: float, listener: Listener) -> Result[Readiness]:
+def wait_ready(
+    inventory: Inventory, timeout: float | None, listener: Listener
+) -> Result[Readiness]:
     with Hosts(inventory) as cluster:
-        return _readiness(*wait(cluster, inventory.hosts, seconds, every=True), listener)
+        began = time.monotonic()
+        seconds = inventory.cluster.ready_seconds if timeout is None else timeout
+        not_ready, silent = wait(cluster, inventory.hosts, seconds, every=True)
+        advice = timeout_advice(inventory, began) if timeout is None else ""
+        return _readiness(not_ready, silent, advice, listener)
 
 
 def restart(
@@ -63,12 +70,13 @@ def restart(
         _, failed = split_results(
             cluster.each(lambda host: cluster.call(host, restarts[host]), own)
         )
-        not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), READY_SECONDS)
-        return _readiness(not_ready, failed | silent, listener)
+        began, seconds = time.monotonic(), inventory.cluster.ready_seconds
+        not_ready, silent = wait(cluster, (h for h in own if h.name not in failed), seconds)
+        return _readiness(not_ready, failed | silent, timeout_advice(inventory, began), listener)
 
 
 def _readiness(
-    not_ready: Reasons, failed: dict[str, Exception], listener: Listener
+    not_ready: Reasons, failed: dict[str, Exception], advice: str, listener: Listener
 ) -> Result[Readiness]:
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     waiting = {
@@ -78,6 +86,10 @@ def _readiness(
     }
     for name, reason in (waiting | errors).items():
         listener.warn(f"{name}: {reason}")
+    failure = reasons(waiting)
+    if waiting and advice:
+        listener.warn(advice)
+        failure = f"{advice} {failure}"
     answer = Readiness(ready=not (errors or not_ready), not_ready=not_ready, errors=errors)
     text = ["All programs are ready."] if answer["ready"] else []
-    return Result(answer, text, reasons(waiting), reasons(errors))
+    return Result(answer, text, failure, reasons(errors))

@@ -16,6 +16,7 @@ from contextlib import suppress
 from faultline.tasks.command import Options, Reply
 from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
+from provision.inventory import renaming
 from provision.reporting.exit_codes import CommandError
 
 #: Newer Python versions warn when a multithreaded process forks (see agent_fork.py), and the user
@@ -35,7 +36,7 @@ def reply(name: str, inventory: str | None, options: Options, timeout: float | N
     timeout or Ctrl-C, this waits for the command to clean up on the hosts.
     """
     request: Options = {"name": name, "inventory": inventory, "options": options, "folder": "/"}
-    request |= {"environment": dict(os.environ), "argv": [sys.argv, sys.orig_argv]}
+    request |= {"environment": os.environ | renaming.VARIABLES, "argv": [sys.argv, sys.orig_argv]}
     with suppress(FileNotFoundError):  # the working directory may have been deleted
         request["folder"] = os.getcwd()
     with (

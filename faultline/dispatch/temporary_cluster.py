@@ -72,13 +72,15 @@ def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
                 shutil.rmtree(folder)
 
 
-def destroy(inventory: Path, name: str) -> None:
-    """Destroy the cluster, ignoring SIGINT and SIGTERM until it is gone."""
+def destroy(inventory: Path, name: str) -> bool:
+    """Destroy the cluster, ignoring SIGINT and SIGTERM until it is gone. Return True on success."""
     handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
     try:
         CoreCluster(inventory).destroy(yes=True)
     except Error as error:
         sys.stderr.write(f"Could not remove cluster {name}. {error}\n")
+        return False
     finally:
         for number, handler in handlers.items():
             signal.signal(number, handler)
+    return True

@@ -111,7 +111,8 @@ class HostCommands(Commands):
         self,
         *,
         timeout: Annotated[
-            Duration, "Maximum time to wait, such as 90s or 20m (default: 60s)."
+            Duration,
+            "Maximum time to wait, such as 90s or 20m (default: the inventory's ready_seconds).",
         ] = None,
     ) -> "Result[Readiness]":
         """Wait until all processes are up and your programs are ready.
@@ -120,10 +121,9 @@ class HostCommands(Commands):
 
         Example: fab wait-ready --timeout 20
         """
-        from provision.host.programs.readiness import READY_SECONDS
         from provision.restart import wait_ready
 
-        seconds = units.duration(0).optional("--timeout", timeout, READY_SECONDS)
+        seconds = units.duration(0).optional("--timeout", timeout, None)
         return wait_ready(self._open(), seconds, self._listener)
 
     @command
@@ -138,7 +138,7 @@ class HostCommands(Commands):
     ) -> "Result[Readiness]":
         """Restart your programs and wait until they are ready.
 
-        Exits with code 1 if a program is not ready within 60 s.
+        Exits with code 1 if a program is not ready within the inventory's ready_seconds (60 s).
 
         Example: fab restart --empty
         """

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import logging
-import os
 import signal
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
-from fcntl import LOCK_EX, LOCK_NB, flock
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from math import inf
 from pathlib import Path
 from typing import Any
@@ -15,7 +13,6 @@ from typing import Any
 import pytest
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.dispatch.temporary_cluster import destroy
 from faultline.faults.past_faults import exit_lines, lines
 from faultline.history.environment import Environment
 from faultline.history.recording import LOG, wall_clock
@@ -23,11 +20,11 @@ from faultline.history.verdict import Verdict
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import cluster_environment
 from faultline.testing.host_network import guarded
-from provision import own_namespaces
+from faultline.testing.reservation import Reservation
+from faultline.testing.setup_logs import keeping_logs
 from provision.connect.factory import capabilities
 from provision.connect.placement import remapped_address_error
 from provision.inventory.model import Inventory
-from provision.named_inventory import open_inventory
 from provision.reporting.exit_codes import CommandError
 
 #: How many lines from the end of each program's log to include in a report.
@@ -53,7 +50,7 @@ class SessionCluster:
         """Reset the cluster before a test, and collect verdicts while the test runs."""
         self._began = wall_clock()
         self._verdicts, self._environment = [], cluster_environment(self.cluster)
-        with plain_errors():
+        with plain_errors(), keeping_logs(self.cluster, self._inventory):
             self.cluster.heal(all=True)
             if self._inventory.programs:
                 self.cluster.restart(empty=True)
@@ -134,35 +131,27 @@ def plain_errors() -> Iterator[None]:
 
 
 @contextmanager
-def session_cluster(factory: type[CoreCluster], path: Path | None) -> Iterator[SessionCluster]:
-    """Provision a cluster, and destroy it afterwards unless it already existed.
+def session_cluster(
+    factory: type[CoreCluster], path: Path | None, say: Callable[[str], None]
+) -> Iterator[SessionCluster]:
+    """Reserve and provision a cluster, and destroy it afterwards unless it already existed.
 
     If ``path`` is None, use the same inventory as `fab`. Raises CommandError on failure.
     """
-    inventory = open_inventory(str(path) if path else None, reaches_hosts=False)
-    with inventory.path.open() as file:
-        try:
-            flock(file, LOCK_EX | LOCK_NB)
-        except BlockingIOError:
-            raise Error(
-                f"Another pytest process is using the cluster in {inventory.path}. If you use"
-                " pytest-xdist, run `pytest --dist loadgroup` to keep these tests in one process."
-            ) from None
-        session = SessionCluster(factory(inventory.path), inventory)
-        stays = _exists(session.cluster, inventory)
-        kills = signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
-        if kills:  # treat SIGTERM (from `timeout`, for example) like Ctrl-C
+    with ExitStack() as stack:
+        # Treat SIGTERM (from `timeout`, for example) like Ctrl-C.
+        if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, signal.default_int_handler)
-        reasons = _blocked_addresses(inventory)
-        try:
+            stack.callback(signal.signal, signal.SIGTERM, signal.SIG_DFL)
+        reservation = Reservation(stack, path, say)
+        inventory = reservation.inventory
+        session = SessionCluster(factory(inventory.path), inventory)
+        with keeping_logs(session.cluster, inventory, shown=LOG_LINES):
             session.cluster.provision()
-            with guarded(reasons, session.note_refusal) if reasons else nullcontext():
-                yield session
-        finally:
-            if not stays:
-                destroy(inventory.path, inventory.cluster.name)
-            if kills:
-                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        reservation.allow_copies()
+        if reasons := _blocked_addresses(inventory):
+            stack.enter_context(guarded(reasons, session.note_refusal))
+        yield session
 
 
 def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
@@ -182,20 +171,11 @@ def _blocked_addresses(inventory: Inventory) -> dict[str, str]:
     }
 
 
-def _exists(cluster: CoreCluster, inventory: Inventory) -> bool:
-    """Return True if any host is running or still has data on disk."""
-    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
-    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
-        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
-    hosts = cluster.run("status", codes=(0, 1, 2)).get("hosts", {})
-    return folder.exists() or any(host["processes"] for host in hosts.values())
-
-
 class Clusters:
     """The clusters in a session. Only one runs at a time, because their names may clash."""
 
-    def __init__(self, cluster_class: type[CoreCluster]) -> None:
-        self._stack, self._class = ExitStack(), cluster_class
+    def __init__(self, cluster_class: type[CoreCluster], say: Callable[[str], None]) -> None:
+        self._stack, self._class, self._say = ExitStack(), cluster_class, say
         self._path: Path | None = None
         self._session: SessionCluster | BaseException | None = None
 
@@ -209,7 +189,8 @@ class Clusters:
             self._path = path
             try:
                 with plain_errors():
-                    self._session = self._stack.enter_context(session_cluster(self._class, path))
+                    session = session_cluster(self._class, path, self._say)
+                    self._session = self._stack.enter_context(session)
             except pytest.fail.Exception as error:
                 self._session = error
         if isinstance(self._session, BaseException):

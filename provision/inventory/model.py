@@ -56,6 +56,7 @@ class ClusterSettings:
     subnet: ipaddress.IPv4Network
     known_hosts: Path
     counting: bool
+    ready_seconds: int
     python: str = ""
     one_user: bool = False
     fallback: str = ""

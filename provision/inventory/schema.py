@@ -7,6 +7,8 @@ from provision.inventory import fields
 DEFAULT_DATA = "/var/lib/faultline"
 #: The connection types that run hosts on this machine.
 LOCAL = ("auto", "netns", "loopback")
+#: How long to wait for programs to become ready, unless the inventory says otherwise.
+READY_SECONDS = 60
 NAME = r"[a-z][a-z0-9-]{0,11}"
 NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
 
@@ -23,6 +25,7 @@ TABLES: dict[str, dict[str, fields.Field]] = {
         "counting": fields.boolean(default=True),
         # The size of each host's disk image. By default, hosts use the machine's disk directly.
         "disk": fields.size(0, minimum=64 << 20),
+        "ready_seconds": fields.number(1, 86400, default=READY_SECONDS),
     },
     "redis": {
         "port": fields.number(1, 65535, default=6379),

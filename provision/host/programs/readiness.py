@@ -21,9 +21,10 @@ from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.model import Host, Inventory
 from provision.inventory.programs import UserProgram
+from provision.inventory.schema import READY_SECONDS
 
-#: The readiness timeout and the polling interval, in seconds.
-READY_SECONDS, ROUND_SECONDS = 60.0, 1.0
+#: The polling interval.
+ROUND_SECONDS = 1.0
 #: A program is considered broken once it has exited ENDS times and no program has become ready for
 #: a grace period. That period is ALONE_SECONDS if nothing else is starting, or FIRST_SECONDS if
 #: only programs listed later in the inventory are starting.
@@ -80,18 +81,26 @@ def wait(
         host.name: {name: found["reason"] for name, found in answers[host.name].items()}
         for host in waiting
     }
+    is_long_wait = seconds >= min(READY_SECONDS, inventory.cluster.ready_seconds)
 
     def explain(host: Host) -> None:
         for program in inventory.programs_of(host):
             found = answers[host.name].get(program.name)
             ends = len(watch.ends[host.name, program.name])
-            if found and not found["is_final"] and (ends or seconds >= READY_SECONDS):
+            if found and not found["is_final"] and (ends or is_long_wait):
                 why = "keeps exiting" if ends > 1 and found["ended_at"] else found["reason"]
                 words = _log_tail(cluster.connector(host), inventory, host, program)
                 reasons[host.name][program.name] = f"{why}:{words}"
 
     cluster.each(explain, waiting)
     return reasons, errors
+
+
+def timeout_advice(inventory: Inventory, began: float) -> str:
+    """Explain how to wait longer, or return "" if the wait that started at `began` ended early."""
+    if time.monotonic() - began < (seconds := inventory.cluster.ready_seconds):
+        return ""
+    return f"Timed out after {seconds} s. To wait longer, increase ready_seconds under [cluster]."
 
 
 class Watch:

@@ -1,0 +1,51 @@
+"""Run a local cluster under a different name, without changing or moving its inventory.
+
+The pytest plugin uses this to give each process its own cluster. The name is passed in an
+environment variable, so that the commands that a test starts reach the same cluster as the test.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+from provision.inventory.model import Inventory
+from provision.inventory.schema import LOCAL, NAME, NAME_ALLOWED
+from provision.reporting.exit_codes import UsageError
+
+#: The variables that this process has set. They still apply if a test clears `os.environ`.
+VARIABLES: dict[str, str] = {}
+
+
+@contextmanager
+def renamed(name: str, new_name: str) -> Iterator[None]:
+    """Make `name` refer to the cluster `new_name`, in this process and in any that it starts."""
+    variable = _variable(name)
+    before = [(values, values.get(variable)) for values in (os.environ, VARIABLES)]
+    os.environ[variable] = VARIABLES[variable] = new_name
+    try:
+        yield
+    finally:
+        for values, value in before:
+            if value is None:
+                values.pop(variable, None)
+            else:
+                values[variable] = value
+
+
+def with_current_name(inventory: Inventory) -> Inventory:
+    """Apply any renaming to an inventory. Raises UsageError if the new name is invalid."""
+    variable = _variable(inventory.cluster.name)
+    name = VARIABLES.get(variable) or os.environ.get(variable)
+    if not name or inventory.cluster.connection not in LOCAL:
+        return inventory
+    if not re.fullmatch(NAME, name):
+        raise UsageError(f"{variable} must be {NAME_ALLOWED}, got {name!r}.")
+    return replace(inventory, cluster=replace(inventory.cluster, name=name))
+
+
+def _variable(name: str) -> str:
+    return f"FAULTLINE_CLUSTER_{name.upper().replace('-', '_')}"
