@@ -31,9 +31,6 @@ def enter(group: str) -> bool:
         )
         sys.stderr.flush()
         return False
-    if group.rpartition("/")[2].startswith("worker-"):
-        with suppress(GroupError, OSError):
-            hierarchy().set_weight(group, WORKER_WEIGHT)
     return True
 
 
@@ -52,7 +49,10 @@ def drop_root(user: str) -> None:
 
 def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
     """Join the cgroup, switch to the user, and exec the command."""
-    enter(group)
+    # Check the command rather than the group, because a user's program may also be named worker-0.
+    if enter(group) and "wc.worker" in command:
+        with suppress(GroupError, OSError):
+            hierarchy().set_weight(group, WORKER_WEIGHT)
     if user is not None:
         drop_root(user)
     # Python ignores SIGPIPE, and the program would inherit that.

@@ -34,6 +34,8 @@ class Hierarchy(ABC):
     """
 
     version = 0
+    #: The control files that have no dot in their names.
+    reserved: tuple[str, ...] = ()
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -77,8 +79,10 @@ class Hierarchy(ABC):
                 f"Invalid group name {group!r}. Use lowercase letters, digits, '_', '.' and '-',"
                 " with '/' between levels."
             )
-        cluster, _, rest = group.partition("/")
-        return self.base(cluster) / rest if rest else self.base(cluster)
+        cluster, *names = group.split("/")
+        # Groups share a directory with the kernel's control files, so escape names that may clash.
+        escaped = (f"_{name}" if "." in name or name in self.reserved else name for name in names)
+        return self.base(cluster).joinpath(*escaped)
 
     def enter(self, group: str, pid: int) -> None:
         """Move a process into the group. Any children that it forks later inherit the group.

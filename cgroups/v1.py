@@ -10,6 +10,7 @@ NO_QUOTA = -1
 
 class V1(Hierarchy):
     version = 1
+    reserved = ("tasks", "notify_on_release")
 
     def limit(self, group: str) -> float | None:
         path = self.path(group)

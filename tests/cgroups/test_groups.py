@@ -96,6 +96,23 @@ def test_a_limited_group_gets_its_share(tree: Hierarchy, cluster: str) -> None:
     assert not tree.pids(group)
 
 
+@pytest.mark.parametrize("name", ["tasks", "notify_on_release", "cgroup.procs", "limit"])
+def test_a_group_can_be_named_after_a_control_file(
+    tree: Hierarchy, cluster: str, name: str
+) -> None:
+    # Given a host and a program with that name
+    group = f"{cluster}/{name}/{name}"
+    try:
+        # If the program is limited. Expect the limit to be set, and processes to be able to join
+        tree.set_limit(group, 50)
+        assert tree.limit(group) == 50
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+            tree.enter(group, child.pid)
+            assert tree.pids(group) == [child.pid]
+    finally:
+        tree.remove(f"{cluster}/{name}")
+
+
 def test_a_reading_that_comes_late_shows_no_greater_share(
     tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -115,7 +132,7 @@ def test_what_is_executed_is_inside_and_unprivileged(tree: Hierarchy, cluster: s
     shell = "cat /proc/self/cgroup; id -u; id -G; echo $$; read wait"
     command = [*program(tree), "exec", "--group", group, "--user", "nobody"]
     with subprocess.Popen(
-        [*command, "--", "sh", "-c", shell],
+        [*command, "--", "sh", "-c", shell, "wc.worker"],
         cwd=CHECKOUT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

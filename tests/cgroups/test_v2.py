@@ -86,3 +86,10 @@ def test_a_controller_that_is_not_there_is_named(tmp_path: Path) -> None:
     tree = Cgroup2(tmp_path, controllers="memory")
     with pytest.raises(GroupError, match=r"Cannot write '\+cpu' to .*subtree_control"):
         tree.set_limit(GROUP, 50)
+
+
+def test_only_names_that_can_clash_are_escaped(tmp_path: Path) -> None:
+    """Expect `tasks` to keep its directory, where an older version may have left a limit."""
+    tree = Cgroup2(tmp_path)
+    tree.set_limit("lab/tasks/cpu.max", 50)
+    assert (tmp_path / "faultline-lab/tasks/_cpu.max/cpu.max").read_text() == "2000 4000"
