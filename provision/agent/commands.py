@@ -3,9 +3,17 @@
 import os
 import signal
 import subprocess
+from contextlib import suppress
 from typing import Any
 
 COMMAND_SECONDS = 20.0
+#: Arguments for `find` that give the owner full access to every directory. An unreadable directory
+#: must be changed before `find` can enter it, while the rest can be changed in batches. Files are
+#: left alone, because they may have hard links elsewhere.
+UNLOCK_DIRECTORIES = (
+    *("-type", "d", "!", "-perm", "-500", "-exec", "chmod", "u+rwx", "{}", ";", "-o"),
+    *("-type", "d", "!", "-perm", "-200", "-exec", "chmod", "u+rwx", "{}", "+"),
+)
 
 
 def run(*words: object, stdin: str = "", limited: bool = True, **options: Any) -> str:
@@ -35,11 +43,13 @@ def run(*words: object, stdin: str = "", limited: bool = True, **options: Any) -
 
 
 def empty_folder(folder: str, uid: int, gid: int) -> None:
-    """Delete a directory's contents as the given user.
+    """Delete a directory's contents as the given user, including any read-only directories.
 
     Doing this as root would risk following a malicious symlink.
     """
     # In a single-user cluster, changing the supplementary groups is not permitted.
     user: dict[str, Any] = {"user": uid, "group": gid, "extra_groups": []}
     options = {} if uid == os.geteuid() else user
-    run("find", ".", "-mindepth", "1", "-delete", cwd=folder, limited=False, **options)
+    with suppress(OSError):  # if this matters, the deletion fails and reports it
+        run("find", folder, *UNLOCK_DIRECTORIES, cwd="/", limited=False, **options)
+    run("find", folder, "-mindepth", "1", "-delete", cwd="/", limited=False, **options)

@@ -6,8 +6,9 @@ reason to stderr and exits with a nonzero code.
 
 from __future__ import annotations
 
-from shlex import quote
+from shlex import join, quote
 
+from provision.agent.commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
 from provision.host.gathering.fact_commands import OURS
 from provision.host.layout import unit_name, unit_path, user_comment
@@ -54,10 +55,15 @@ fi
 FOLDERS = """
 set -e
 {ours}
+empty() {{ find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf {{}} +; }}
 remove() {{
     [ -e $1 ] || return 0
     if ! ours $1; then echo "$1 {not_ours}" >&2; exit 1; fi
-    find $1 -mindepth 1 -maxdepth 1 ! -name {mark} -exec rm -rf {{}} +
+    if ! empty $1 2>/dev/null; then
+        # Only root can delete from a read-only directory. Unlock the directories that we own.
+        find $1 ! -user $(id -u) -prune -o {unlock} 2>/dev/null || :
+        empty $1
+    fi
     rm -f $1/{mark}
     rmdir $1
     echo "{changed}$1"
@@ -108,4 +114,5 @@ def values(inventory: Inventory, host: Host) -> dict[str, str]:
         "mark": MARK,
         "not_ours": NOT_OURS.format(mark=MARK),
         "ours": OURS,
+        "unlock": join(UNLOCK_DIRECTORIES),
     }

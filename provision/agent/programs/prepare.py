@@ -110,11 +110,22 @@ def _adopted(tar: tarfile.TarFile) -> Preparation:
 
 
 def _has_only_shipped() -> bool:
-    folders = ((folder, names) for folder, _, names in os.walk(".") if "__pycache__" not in folder)
-    return all(_is_as_shipped(f"{folder}/{name}") for folder, names in folders for name in names)
+    unreadable: list[OSError] = []  # these directories may contain data
+    walk = os.walk(".", onerror=unreadable.append)
+    paths = (
+        f"{top}/{name}" for top, _, names in walk if "__pycache__" not in top for name in names
+    )
+    return all(map(_is_as_shipped, paths)) and not unreadable
+
+
+def _unlock(path: Path) -> None:
+    """Make a directory writable again if the program has removed its own access."""
+    if path.is_dir() and not path.is_symlink() and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+        path.chmod(path.stat().st_mode | 0o700)
 
 
 def _empty() -> None:
+    _unlock(Path())
     for name in os.listdir():
         _remove(name)
 
@@ -123,13 +134,15 @@ def _remove(path: str) -> None:
     if os.path.islink(path) or not os.path.isdir(path):
         Path(path).unlink(missing_ok=True)
         return
-    os.chmod(path, 0o700)  # it may be read-only
+    _unlock(Path(path))
     for name in os.listdir(path):
         _remove(f"{path}/{name}")
     os.rmdir(path)
 
 
 def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    for parent in reversed(Path(member.name).parents):
+        _unlock(parent)
     if not (member.isdir() and os.path.isdir(member.name)):
         _remove(member.name)
     if (content := tar.extractfile(member)) is None:
@@ -157,8 +170,8 @@ def _sync_all() -> None:
     """
     for folder, _, names in os.walk("."):
         for path in (Path(folder, name) for name in (*names, ".")):
-            if (path.is_file() or path.is_dir()) and not path.is_symlink():
-                with suppress(PermissionError):
+            with suppress(PermissionError):
+                if (path.is_file() or path.is_dir()) and not path.is_symlink():
                     files.sync(path)
 
 

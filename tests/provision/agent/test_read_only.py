@@ -1,0 +1,86 @@
+"""A program's read-only and unreadable directories do not get in the way of managing its data."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from provision.agent.programs import prepare
+from provision.destroy import removal
+from provision.host.programs.shipped import archive
+from tests.netns import unique_name, write_inventory
+
+#: Without its capabilities, root is subject to file permissions like any other user.
+UNPRIVILEGED = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] if os.geteuid() == 0 else []
+LOCK = """
+for mode in 555 444 300 000; do
+    mkdir -p $mode/inner && touch $mode/file $mode/inner/file && chmod $mode $mode/inner $mode
+done
+"""
+
+
+def run(directory: Path, *words: str | Path) -> int:
+    return subprocess.run([*UNPRIVILEGED, *words], cwd=directory, check=False).returncode
+
+
+@pytest.mark.parametrize("command", ["empty", "destroy"])
+def test_locked_directories_are_deleted(tmp_path: Path, command: str) -> None:
+    # Given locked directories, and links to a read-only directory and file elsewhere
+    host, outside = tmp_path / "host", tmp_path / "outside"
+    (data := host / "data").mkdir(parents=True)
+    outside.mkdir()
+    (outside / "file").touch(0o400)
+    outside.chmod(0o500)
+    (data / "symlink").symlink_to(outside)
+    (data / "hardlink").hardlink_to(outside / "file")
+    assert run(data, "sh", "-ec", f"{LOCK} chmod 000 .") == 0
+    # If the data is deleted
+    if command == "empty":
+        call = f"empty_folder('{data}', {os.getuid()}, {os.getgid()})"
+        code = f"from provision.agent.commands import empty_folder; {call}"
+        assert run(tmp_path, sys.executable, "-c", code) == 0
+        assert os.listdir(data) == []
+    else:
+        document = {"cluster": {"name": unique_name(), "hosts": 1}}
+        inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
+        values = removal.values(inventory, inventory.hosts[0])
+        values |= {"folder": str(host), "cluster_folder": str(tmp_path)}
+        (host / values["mark"]).touch()
+        assert run(tmp_path, "sh", "-c", removal.FOLDERS.format(**values)) == 0
+        assert not host.exists()
+    # Expect the targets of the links to be unchanged
+    assert [path.stat().st_mode & 0o777 for path in (outside, outside / "file")] == [0o500, 0o400]
+
+
+def start(root: Path, content: str, init: str = "") -> int:
+    """Prepare the directory `root/data` with one shipped file, and return the exit code."""
+    for name in ("source/lib", "data", "state"):
+        (root / name).mkdir(parents=True, exist_ok=True)
+    (root / "source/lib/code").write_text(content)
+    (root / "files.tar").write_bytes(archive("node", [], ["lib"], root / "source", "/data"))
+    words = ["../state", "../files.tar", *(["sh", "-c", init] if init else [])]
+    return run(root / "data", sys.executable, "-I", prepare.__file__, *words)
+
+
+def test_a_program_with_locked_directories_can_start(tmp_path: Path) -> None:
+    # Given an init command that locks directories and then fails. Expect a retry to succeed
+    init = f"{LOCK} chmod 555 lib ."
+    assert start(tmp_path, "old", f"{init}; exit 1") == 1
+    assert start(tmp_path, "old", init) == 0
+    # If a file in a read-only directory is updated. Expect the new version to arrive
+    assert start(tmp_path, "new", init) == 0
+    assert (tmp_path / "data/lib/code").read_text() == "new"
+    run(tmp_path, "chmod", "-R", "u+rwx", "data")  # so that pytest can clean up
+
+
+def test_an_unreadable_directory_counts_as_data(tmp_path: Path) -> None:
+    # Given a program whose only data is in an unreadable directory
+    assert start(tmp_path, "code") == 0
+    (private := tmp_path / "data/private").mkdir(0o300)
+    (private / "file").touch()
+    # If an init command is added. Expect the data to be kept
+    assert start(tmp_path, "code", "true") == 0
+    assert (private / "file").exists()
+    private.chmod(0o700)  # so that pytest can clean up
