@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypedDict
 
 from faultline.faults.recorded_faults import Exit, exits, history
+from provision.agent.records.history import Lost
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Host, Inventory
+from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener, Result, reasons
 
 
@@ -57,7 +59,14 @@ def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> li
         began, ended = fault["began"], fault["ended"]
         end = "still active" if ended is None else "" if ended == began else f"until {clock(ended)}"
         target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
-        texts.append(
-            f"{clock(began)}  {fault['host']}{target}: {fault['text']}, {end}".rstrip(", ")
-        )
+        text = f"{clock(began)}  {fault['host']}{target}: {fault['text']}, {end}".rstrip(", ")
+        texts.append(f"{text}; {describe_losses(fault['lost'])}" if "lost" in fault else text)
     return texts
+
+
+def describe_losses(lost: Lost) -> str:
+    """Describe what a power cut lost, as in "lost 5 bytes of 'log'"."""
+    losses = [f"{plural(size, 'byte')} of {path!r}" for path, size in lost["largest"].items()]
+    if others := lost["files"] - len(losses):
+        losses.append(f"data in {plural(others, 'other file')}")
+    return f"lost {format_list(losses)}" if losses else "no files were truncated"

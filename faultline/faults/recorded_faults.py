@@ -28,7 +28,8 @@ class Exit(TypedDict):
 def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
     """List the faults that were active on a host at or after the Unix time ``since``.
 
-    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended".
+    Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended". A
+    completed power cut also has "lost".
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """

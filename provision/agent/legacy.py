@@ -18,7 +18,7 @@ from provision.agent.faults import full_disk, nfqueue, power, process
 from provision.agent.faults.engine import EndFaults, ListFaults, StartFault
 from provision.agent.faults.fault import Fault
 from provision.agent.probe import MeasureRoundTrips, Probe, describe
-from provision.agent.programs import lifecycle, process_tree
+from provision.agent.programs import lifecycle, process_tree, stopping
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.records import history
 from provision.agent.records.records import Record, Records
@@ -125,7 +125,7 @@ def _run(words: list[Any]) -> Any:
         case ["disk", step, data, *sizes]:
             ManageDisk(step=step, size=int(sizes[0]) if sizes else None).run(data)
         case ["halt", data, name, *options]:
-            lifecycle.stop(data, [name], kill="--kill" in options)
+            stopping.stop(data, [name], kill="--kill" in options)
         case ["restart", data, *names]:
             programs = [name for name in names if name != "--empty"]
             lifecycle.RestartPrograms(names=programs, empty="--empty" in names).run(data)

@@ -86,6 +86,7 @@ def test_a_cut_drops_what_was_not_synced(cluster: TestCluster) -> None:
         return shortened == {"h2": {"programs/node/log": 5}}
 
     poll(loses)
+    assert "lost 5 bytes of 'programs/node/log'" in cluster.fab("faults").stdout.splitlines()[-1]
     assert file(cluster, "h2", "log").read_bytes() == b"kept"
     assert file(cluster, "h1", "log").read_bytes() == b"keptlost!"
     cluster.fab("wait-ready")
@@ -127,6 +128,7 @@ def test_a_host_comes_back_at_a_deadline_that_is_sooner_than_the_cut(cluster: Te
     before = cluster.programs("h1")
     assert cluster.json("power-cut", "--for", "0.1")["killed"]
     poll(lambda: not in_force(cluster) and cluster.programs("h1") not in ({}, before))
+    assert "lost" in cluster.json("faults")["faults"][-1]
 
 
 def test_a_cut_that_is_killed_leaves_a_whole_disk(cluster: TestCluster, tmp_path: Path) -> None:

@@ -9,11 +9,13 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import psutil
 import pytest
 
 import faultline
+from provision.agent.programs import lifecycle, supervisord
 from tests.faults.detaching import WAYS
 from tests.machine import require_root
 from tests.netns import FAB, TestCluster, netns_cluster, poll, unique_name, write_inventory
@@ -148,6 +150,32 @@ def test_a_killed_reaper_leaves_nothing_beside_the_next_start(cluster: TestClust
     cluster.fab("stop", "--for", "10m")
     assert_down(cluster)
     cluster.fab("start")
+
+
+@with_groups
+def test_a_lasting_kill_does_not_wait_for_supervisord(
+    cluster: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Given a running program
+    old, earlier, stop = running(cluster), exits(cluster), supervisord.stop
+    log = cluster.folder("h1") / "log/supervisord.log"
+    starts, survivors = log.read_text().count("spawned:"), []
+
+    def watched_stop(folder: str, program: dict[str, Any]) -> bool:
+        survivors.append(list(filter(lives, old)))
+        return stop(folder, program)
+
+    # If it is killed and kept down
+    monkeypatch.setattr(supervisord, "stop", watched_stop)
+    try:
+        lifecycle.KillPrograms(names=["node"]).run(str(cluster.folder("h1")))
+        # Expect it to be dead, rather than frozen, before supervisord is told, and not to restart
+        assert survivors[0] == []
+        assert_down(cluster)
+        assert exits(cluster) == earlier
+        assert log.read_text().count("spawned:") == starts
+    finally:
+        cluster.fab("restart")
 
 
 @with_groups

@@ -12,21 +12,20 @@ from faultline.faults.answers import Begun, Ended, Hit, PowerCut
 from faultline.faults.injection import LastingInjection, end, end_faults
 from faultline.faults.kind import HOST, FaultPlan, Kind
 from faultline.faults.options import FaultCall
+from faultline.faults.past_faults import describe_losses
 from faultline.faults.targets import Target
 from provision.agent.disk import ManageDisk
 from provision.agent.faults import power
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.full_disk import FillDisk
+from provision.agent.records.history import summarize_losses
 from provision.host.disk import refusal
 from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import UsageError
-from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Result
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.
 ONCE_SECONDS = 20.0
-#: The maximum number of truncated files to list.
-SHOWN = 3
 
 
 def _some_hosts(rng: Random, inventory: Inventory) -> str:
@@ -122,7 +121,8 @@ class _PowerCut(_HostInjection):
             name = target.host.name
             self._answer["killed"] += [Hit(host=name, target=n, pid=p) for n, p in killed.items()]
             self._answer["shortened"][name] = shortened
-            self.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {_losses(shortened)}")
+            lost = describe_losses(summarize_losses(shortened))
+            self.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {lost}")
         self.power_on([target for target in self.begun if not lasts or target not in cuts])
 
     def power_on(self, targets: list[Target]) -> None:
@@ -136,13 +136,3 @@ class _PowerCut(_HostInjection):
             else:
                 self.say(f"{name}: power restored, programs starting")
         self.begun = {one: self.begun[one] for one in self.begun if one not in targets}
-
-
-def _losses(shortened: dict[str, int]) -> str:
-    if not shortened:
-        return "no files were truncated"
-    paths = sorted(shortened, key=lambda path: -shortened[path])
-    losses = [f"{plural(shortened[path], 'byte')} of {path!r}" for path in paths[:SHOWN]]
-    if len(paths) > SHOWN:
-        losses.append(f"data in {plural(len(paths) - SHOWN, 'other file')}")
-    return f"lost {format_list(losses)}"

@@ -21,10 +21,11 @@ from provision.agent.disk import Disk, run
 from provision.agent.faults.fault import Fault
 from provision.agent.files import opened
 from provision.agent.layout import EXTRA_WORKERS
-from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.programs import lifecycle, process_tree, stopping, supervisord
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import Request
-from provision.agent.records.records import Record
+from provision.agent.records import history
+from provision.agent.records.records import Record, Records
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
 #: The maximum number of seconds to wait for the scheduled time, in case this host's clock is wrong.
@@ -45,7 +46,7 @@ class PowerCut(Fault):
             disk.check()
 
     def inject(self, folder: str, record: Record) -> None:
-        freeze(folder, self.moment)
+        freeze(folder, self.moment, record.id)
 
     def heal(self, folder: str, record: Record) -> None:
         power_on(folder, ending=[record.id])
@@ -73,18 +74,18 @@ class FinishPowerCut(Request[Losses]):
         return 600  # it copies all of the disk's data
 
 
-def freeze(data: str, moment: float) -> None:
+def freeze(data: str, moment: float, fault_id: str = "") -> None:
     with Disk(data).lock():
         programs, host = supervisord.programs(data), _processes(data)
         Path(data, DONE).unlink(missing_ok=True)
-        Path(data, DUE).touch()
+        Path(data, DUE).write_text(fault_id)
         members = host.members()
         time.sleep(min(max(0.0, moment - time.time()), LONGEST_WAIT))
         for member in members:
             member.send(signal.SIGSTOP)
         host.pause()
         for program in programs:
-            lifecycle.request_stop(data, program["name"])  # its SIGTERM stays pending
+            stopping.request_stop(data, program["name"])  # its SIGTERM stays pending
 
 
 def power_on(data: str, ending: Collection[str]) -> None:
@@ -104,7 +105,9 @@ def _cut_if_due(data: str) -> None:
     try:
         killed = _kill(data)
         disk.mount()
-        Path(data, DONE).write_text(json.dumps([killed, _drop_cache(disk, data)]))
+        shortened = _drop_cache(disk, data)
+        Path(data, DONE).write_text(json.dumps([killed, shortened]))
+        history.add_losses(Records(data).folder, Path(data, DUE).read_text(), shortened)
     finally:
         Path(data, DUE).unlink()  # a failed power cut must not keep the host down
         disk.copy.unlink(missing_ok=True)
@@ -130,8 +133,8 @@ def _kill(data: str) -> dict[str, int]:
     for reaper in reapers:
         reaper.send(signal.SIGCONT)
     for name in pids:
-        lifecycle.request_stop(data, name)
-        lifecycle.await_stop(data, name, kill=True)
+        stopping.request_stop(data, name)
+        stopping.await_stop(data, name, kill=True)
     return {name: pid for name, pid in pids.items() if pid}
 
 

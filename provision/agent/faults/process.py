@@ -10,7 +10,7 @@ from typing import ClassVar
 from cgroups import processes
 from cgroups.processes import Process
 from provision.agent.faults.fault import Fault
-from provision.agent.programs import lifecycle, process_tree, supervisord
+from provision.agent.programs import lifecycle, process_tree, stopping, supervisord
 from provision.agent.records.records import Record
 
 
@@ -79,10 +79,12 @@ class Stop(Fault):
         return identify(folder, self.program) if self.kill else []
 
     def inject(self, folder: str, record: Record) -> None:
-        lifecycle.stop(folder, [self.program], kill=self.kill)
+        stopping.stop(folder, [self.program], kill=self.kill)
 
     def heal(self, folder: str, record: Record) -> None:
         _resume(record, with_children=True)  # an interrupted kill may have left the program paused
+        if self.kill:
+            stopping.resume_reaper(folder, self.program)
         lifecycle.start(folder, [self.program], ending=[record.id])
 
     def is_over(self, folder: str, record: Record) -> bool:

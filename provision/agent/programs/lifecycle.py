@@ -6,19 +6,15 @@ provision` starts a program, these faults are cleared so that the fault records 
 """
 
 import os
-import signal
 import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
-from cgroups import processes
-from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs import process_tree, stopping, supervisord
 from provision.agent.protocol import Request
 from provision.agent.records.records import Record, Records
 
 POLL_SECONDS = 0.01
-#: How long to wait for a reaper, which may be throttled, before we kill its program ourselves.
-PATIENCE_SECONDS = process_tree.STOP_SECONDS + 1
 #: The longest that a stop can take. supervisord gives Redis four minutes to save its data.
 LONGEST_STOP_SECONDS = 300
 ALL_PROGRAMS = "*"
@@ -53,40 +49,6 @@ def await_start(folder: str, name: str) -> None:
     """Wait until a newly started program has been up for a second. Raises OSError if it exits."""
     if _leave_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
         raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
-
-
-def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
-    """Stop programs and wait for them to exit. If `kill` is set, use SIGKILL."""
-    for name in names:
-        # If we killed it now, supervisord would restart it. Pause it so that it cannot handle
-        # SIGTERM.
-        if kill and (main := supervisord.main_process(folder, name)).is_alive:
-            process_tree.of(main, with_children=True).pause()
-        request_stop(folder, name)
-    for name in names:
-        await_stop(folder, name, kill=kill)
-
-
-def request_stop(folder: str, name: str) -> None:
-    """Ask supervisord to send SIGTERM to a program and not restart it."""
-    # supervisord rejects the request while the program is waiting to be restarted.
-    while not supervisord.stop(folder, program := supervisord.info(folder, name)):
-        if program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
-            return
-        time.sleep(POLL_SECONDS)
-
-
-def await_stop(folder: str, name: str, *, kill: bool) -> None:
-    deadline, was_reminded = time.monotonic() + PATIENCE_SECONDS, False
-    while (program := supervisord.info(folder, name))["statename"] == "STOPPING":
-        top = processes.look(program["pid"])
-        if kill or (time.monotonic() > deadline and process_tree.is_reaper(top.pid)):
-            process_tree.kill_program(process_tree.main_process(top.pid), with_children=True)
-        elif not was_reminded and _has_executed(top):
-            top.send(signal.SIGTERM)  # the first one is lost if supervisord had only just forked
-            process_tree.ProcessTree(top, with_top=True).resume()  # it cannot exit while paused
-            was_reminded = True
-        time.sleep(POLL_SECONDS)
 
 
 class StartPrograms(Request[None]):
@@ -124,7 +86,8 @@ class RestartPrograms(Request[None]):
         if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
             raise OSError("The host is powered off. Run `fab power-on` first.")
         others = [p["name"] for p in supervisord.programs(folder) if p["group"] == self.stop_group]
-        stop(folder, [*others, *self.names], kill=self.empty)  # no need to save before deleting
+        # There is no need to let a program save data that is about to be deleted.
+        stopping.stop(folder, [*others, *self.names], kill=self.empty)
         for name in self.names if self.empty else ():
             _delete_data(folder, name)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
@@ -143,7 +106,7 @@ class KillPrograms(Request[None]):
     names: Sequence[str]
 
     def run(self, folder: str) -> None:
-        stop(folder, self.names, kill=True)
+        stopping.stop(folder, self.names, kill=True)
 
 
 def _leave_state(folder: str, name: str, state: str) -> str:
@@ -153,10 +116,6 @@ def _leave_state(folder: str, name: str, state: str) -> str:
             raise TimeoutError(f"{name} is still {state.lower()}. Try again later.")
         time.sleep(POLL_SECONDS)
     return current
-
-
-def _has_executed(process: processes.Process) -> bool:
-    return processes.command_line(process.pid) != processes.command_line(process.parent)
 
 
 def _delete_data(folder: str, name: str) -> None:

@@ -73,9 +73,7 @@ def kill_program(main: Process, *, with_children: bool = False) -> None:
         tree.top.send(KILL_PROGRAM)
         tree.top.send(signal.SIGCONT)  # `slow` or an early `pause` may have stopped the reaper
     tree.kill()
-    deadline = time.monotonic() + EFFECT_SECONDS
-    while _alive([tree.top]):
-        _wait(deadline, signal.SIGKILL, tree.members() or [tree.top])
+    tree.await_exit()
 
 
 class ProcessTree(NamedTuple):
@@ -114,19 +112,29 @@ class ProcessTree(NamedTuple):
         for member in reversed(self.members()):  # so that no parent sees a stopped child
             member.send(signal.SIGCONT)
 
-    def kill(self) -> None:
-        """Kill every process in the tree, and wait for them to exit."""
+    def kill(self, known: Iterable[Process] = ()) -> None:
+        """Kill every process in the tree, and wait for them to exit.
+
+        Any `known` members are killed first, without the delay of searching for them.
+        """
         deadline = time.monotonic() + EFFECT_SECONDS
-        members: list[Process] = []
-        # Remember earlier members. Without a reaper, children leave the tree when their parent
-        # dies.
-        while members := list({m[:2]: m for m in [*_alive(members), *self.members()]}.values()):
+        members = list(known) or self.members()
+        while members:
             # Stop them all first, so that none can react to another's death.
             for member in members:
                 member.send(signal.SIGSTOP)
             for member in reversed(members):
                 member.send(signal.SIGKILL)
             _wait(deadline, signal.SIGKILL, members)
+            # Remember earlier members. Without a reaper, children leave the tree when their parent
+            # dies.
+            members = list({m[:2]: m for m in [*_alive(members), *self.members()]}.values())
+
+    def await_exit(self) -> None:
+        """Wait for the top process to exit after the tree has been killed."""
+        deadline = time.monotonic() + EFFECT_SECONDS
+        while _alive([self.top]):
+            _wait(deadline, signal.SIGKILL, self.members() or [self.top])
 
 
 def named(members: Iterable[Process]) -> str:

@@ -11,10 +11,24 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 #: The size in bytes at which the log is rotated. Only one old file is kept.
 LARGEST = 1 << 18
+#: How many truncated files to name. A complete list could push other faults out of the log.
+NAMED_FILES = 3
+
+
+class Lost(TypedDict):
+    """The number of files that a power cut truncated, and the largest losses in bytes by path."""
+
+    files: int
+    largest: dict[str, int]
+
+
+def summarize_losses(shortened: dict[str, int]) -> Lost:
+    largest = sorted(shortened.items(), key=lambda item: -item[1])[:NAMED_FILES]
+    return Lost(files=len(shortened), largest=dict(largest))
 
 
 def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
@@ -22,7 +36,8 @@ def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
 
     A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
     timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
-    as "pending" or "refused". An exit entry is {"process", "at", "text"}.
+    as "pending" or "refused", and a completed power cut has "lost" (see `Lost`). An exit entry is
+    {"process", "at", "text"}.
     """
     path, earlier = _files(records, name)
     with suppress(OSError):
@@ -33,6 +48,13 @@ def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
             os.write(file, json.dumps(entry).encode() + b"\n")
         finally:
             os.close(file)
+
+
+def add_losses(records: Path, fault_id: str, shortened: dict[str, int]) -> None:
+    """Log what a power cut lost. This works even if the fault has already expired."""
+    for fault in since(read(records), 0):
+        if fault["id"] == fault_id:
+            add(records, fault | {"lost": summarize_losses(shortened)})
 
 
 def read(records: Path, name: str = "faults") -> str:
@@ -52,6 +74,8 @@ def since(lines: str, start: float) -> list[dict[str, Any]]:
     faults: dict[str, dict[str, Any]] = {}
     for fault in parse(lines):
         earlier = faults.get(fault["id"], fault)
+        if "lost" in earlier:
+            fault.setdefault("lost", earlier["lost"])
         # The entry that follows a pending entry records when the fault actually took effect.
         faults[fault["id"]] = fault | {"began": (fault if "stage" in earlier else earlier)["began"]}
     active = [
