@@ -16,6 +16,7 @@ from typing import Protocol
 from faultline.grader.judge import CORRECT, RunVerdict, judge
 from faultline.grader.miscounted import list_files
 from faultline.grader.sandbox.task import NO_FAULTS, Outcome
+from provision.reporting.formats import sentence
 
 Expected = Mapping[str, Counter[str]]
 
@@ -56,7 +57,18 @@ class BaselineChecker:
         The "words" test checks that the submission counts correctly without faults. The first time
         a fault test produces wrong counts, the ``run`` callback is called once or twice to obtain
         fault-free counts for comparison.
+
+        A mistake in `MyRedis.top()` fails only the "words" test, so that it is penalized once.
         """
+        verdict, words = self._judge_counts(expected, fault, outcome, run)
+        if outcome.top_error and outcome.counts:
+            cause = f"{words.cause} {sentence(outcome.top_error)}".strip()
+            words = replace(words, result="wrong", cause=cause)
+        return verdict, words
+
+    def _judge_counts(
+        self, expected: Expected, fault: str, outcome: Outcome, run: Run
+    ) -> tuple[RunVerdict, RunVerdict]:
         verdict = judge(expected, outcome)
         words = _words(outcome, verdict)
         if words.correct:

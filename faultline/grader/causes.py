@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from faultline.grader import hints
 from faultline.grader.miscounted import miscounted
 from faultline.grader.sandbox.task import TIMED_OUT, Outcome
 from faultline.grader.tokenizers import describe_tokenizer
@@ -29,9 +30,11 @@ def cause(
     ``is_own`` is true, and from a serial count otherwise.
     """
     ended, raised = outcome.ended, _exception(outcome)
+    error = exception(outcome.traceback)
+    empty_tweets = hints.empty_tweets(expected, error)
     if raised:  # the client's report may end with the same exception
-        ended = ended.partition(f": {exception(outcome.traceback)}")[0]
-    causes = [outcome.library_error, raised, *outcome.unmet, ended]
+        ended = ended.partition(f": {error}")[0]
+    causes = [outcome.library_error, raised, empty_tweets, *outcome.unmet, ended]
     causes += [f"The sandbox blocked an attempt {what}." for what in outcome.refused]
     is_exact = outcome.complete and not wrong
     if not outcome.client_failed:  # if the client failed, the workers had no time to finish
@@ -42,6 +45,10 @@ def cause(
             causes.append(_still_running(outcome.workers))
     if wrong and outcome.complete:
         causes += _counts(expected, total, outcome, wrong, is_own=is_own)
+    if not outcome.counts and outcome.top_error:
+        causes += ["No counts were found.", outcome.top_error]
+    if not empty_tweets:
+        causes.append(hints.keep_client(outcome, error))
     text = " ".join(map(sentence, filter(None, causes))) or "No counts were found."
     exact = "match the fault-free baseline" if is_own else "are correct"
     return f"The counts {exact}, but there was another problem. {text}" if is_exact else text
@@ -112,6 +119,7 @@ def _counts(
     """Yield sentences that describe how the counts differ from the expected ones."""
     if not is_own and (other := _tokenizer_difference(total, outcome.counts, wrong)):
         yield other
+        yield hints.word_rule(expected)
         return
     high = sum(found > right for right, found in wrong.values())
     # With an empty stream the counts are final, even if the client did not finish.
@@ -122,10 +130,13 @@ def _counts(
         differences = {word: found - right for word, (right, found) in wrong.items()}
         baseline = "the fault-free baseline" if is_own else "the serial count"
         low = len(wrong) - high
-        yield from (not is_own and miscounted(expected, differences)) or [
+        files = [] if is_own else miscounted(expected, differences)
+        yield from files or [
             f"Compared with {baseline}, the result is too high for {plural(high, 'word')} and too "
             f"low for {plural(low, 'word')}."
         ]
+        if not files and not outcome.broken and total.keys() != outcome.counts.keys():
+            yield hints.word_rule(expected)
     if outcome.single_write and (high or is_final):
         yield (
             f"A worker sent {outcome.single_write} outside a Redis function or transaction, so "

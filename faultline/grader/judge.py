@@ -9,7 +9,7 @@ from typing import Literal
 
 from faultline.grader.causes import Wrong, cause
 from faultline.grader.miscounted import SHOWN
-from faultline.grader.sandbox.task import MISSED, Outcome
+from faultline.grader.sandbox.task import MISSED, MISSED_COMMIT, Outcome
 from provision.reporting.formats import plural, sentence
 
 Result = Literal["correct", "wrong", "unknown"]
@@ -84,7 +84,8 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
             "The grader could not find the sorted set of counts, so it checked only the "
             f"{plural(len(outcome.counts), 'word')} that the client printed. No errors were found."
         )
-    return f"The counts are correct, but {MISSED}." if MISSED in outcome.broken else ""
+    missed = [text for text in outcome.broken if text in (MISSED, MISSED_COMMIT)]
+    return f"The counts are correct, but {missed[0]}." if missed else ""
 
 
 def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
@@ -109,8 +110,8 @@ def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:
 def _nobody_takes_over(outcome: Outcome) -> bool:
     """Return whether a worker was killed and no idle worker has tried to take over its file."""
     return (
-        any("killed" in text for text in outcome.broken)
+        outcome.abandoned > 0
         and not outcome.unread
         and not outcome.claims
-        and 0 < outcome.pending < outcome.workers
+        and 0 < outcome.pending < outcome.workers + outcome.abandoned
     )

@@ -120,6 +120,13 @@ WORDS = 'yield from str(text).split(" ")'
 WRITE = "rds.write(entry, Counter(words(fields[FNAME.encode()].decode())))"
 RESTART = "def restart(self, downtime=0):"
 SECOND_STEP = "redis.call('SADD', KEYS[2], ARGV[2]) redis.call('XACK', KEYS[1], ARGV[1], ARGV[2])"
+#: Workers that never take over, never crash on purpose, and follow each commit with an empty read.
+NO_ENTRY_AFTER_COMMIT = (
+    *PLANTED["no-takeover"].changes,
+    ("worker.py", "if self.crash:", "if False:"),
+    ("worker.py", WRITE, WRITE + '; rds.rds.xreadgroup(self.GROUP, self.name, {"files": "0"})'),
+    ("worker.py", "continue", "break"),
+)
 #: Those that are graded one by one.
 VARIANTS = {
     "as-in-the-course": Planted(
@@ -147,8 +154,26 @@ VARIANTS = {
         (("worker.py", WORDS, 'yield from str(text).split() * ("007" not in path)'),),
     ),
     "top-str": Planted(
-        Expected("wrong", r"^The counts are correct, but .* MyRedis.top\(\) must return", "none"),
+        Expected("correct", fault="none", words="wrong"),
         (("mrds.py", "[(word, int(count))", "[(word.decode(), int(count))"),),
+    ),
+    "no-entry-after-commit": Planted(
+        Expected("wrong", "No worker called XAUTOCLAIM"),
+        NO_ENTRY_AFTER_COMMIT,
+        without=("config.json",),
+    ),
+    "empty-text": Planted(
+        Expected("wrong", "'float'.* tweets have an empty text(?!.*keep-client)", "none", "wrong"),
+        (("worker.py", "str(text).split", "text.split"),),
+        without=("config.json",),
+    ),
+    "own-client": Planted(
+        Expected("wrong", "FileNotFoundError.* --keep-client", "none", "wrong"),
+        (
+            ("client.py", "rds = MyRedis()", 'rds = MyRedis(); os.mkdir("output")'),
+            ("worker.py", WRITE, f'open("output/log", "a").close(); {WRITE}'),
+        ),
+        without=("config.json",),
     ),
     "never-ends": Planted(
         Expected("correct", fault="none"),

@@ -10,7 +10,7 @@ import pytest
 
 from faultline.grader.baseline import BaselineChecker
 from faultline.grader.judge import RunVerdict, judge
-from faultline.grader.sandbox.task import MISSED, Outcome
+from faultline.grader.sandbox.task import MISSED, MISSED_COMMIT, NO_CHECKPOINT, Outcome
 from faultline.grader.tokenizers import describe_tokenizer
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
@@ -119,13 +119,35 @@ def test_what_nobody_can_tell() -> None:
     unacknowledged = verdict({"x": 4}, **late | {"pending": 3, "unread": 0})
     assert (unacknowledged.result, "(XACK)" in unacknowledged.cause) == ("unknown", True)
     assert cause({}, **late | {"pending": 3, "unread": 0, "workers": 2, "deliveries": 2})
-    late |= {"unread": 0, "workers": 3, "broken": ["2.0 s: worker 12 killed"]}
+    late |= {"unread": 0, "workers": 3, "abandoned": 1}
     assert "No worker called XAUTOCLAIM" in cause({"x": 4}, **late)
     printed = verdict({"y": 6, "x": 5}, complete=False)
     assert (printed.result, "only the 2 words" in printed.cause) == ("unknown", True)
     assert cause({"x": 5, "z": 2}, complete=False)
     assert cause({}, complete=False).startswith("No counts")
     assert verdict(RIGHT, broken=[MISSED]).result == "unknown"
+    assert verdict(RIGHT, broken=["2.0 s: worker 12 killed", MISSED_COMMIT]).result == "unknown"
+
+
+def test_a_broken_top_fails_only_the_words_test() -> None:
+    outcome = Outcome("", 1.0, counts=RIGHT, complete=True, top_error="top() returned a str.")
+    run, words = BaselineChecker().judge(FILES, "crash", outcome, lambda doubled: outcome)
+    assert (run.result, words.result, words.cause) == ("correct", "wrong", outcome.top_error)
+
+
+@pytest.mark.parametrize(("name", "rule"), [("a.csv", 'str(text).split(" ")'), ("a", ".split()")])
+@pytest.mark.parametrize("counts", [{"x": 3}, {"x": 2}, {"x": 4}])
+def test_the_expected_word_rule_is_stated(name: str, rule: str, counts: dict[str, int]) -> None:
+    outcome = Outcome("", 1.0, counts=counts, complete=True)
+    assert rule in judge({name: Counter(x=2, X=1)}, outcome).cause
+
+
+@pytest.mark.parametrize(
+    ("duty", "found"), [("takeovers", {"pending": 1}), ("checkpoints", {"unmet": [NO_CHECKPOINT]})]
+)
+def test_keep_client_is_suggested_only_if_it_may_help(duty: str, found: dict[str, Any]) -> None:
+    assert "--keep-client" in cause({"x": 4}, client_duties=["setup", duty], **found)
+    assert "--keep-client" not in cause({"x": 4}, client_duties=["setup"], **found)
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ def test_the_reference_in_the_older_shape(data: Data, tmp_path: Path, fault: str
         (older / name).unlink()
     graded = grade(older, data, fault, 1, PATIENCE)
     assert graded.verdict.correct, graded
+    assert graded.outcome.abandoned == (1 if fault == "stream" else 0)
 
 
 @pytest.mark.parametrize("name", ["double-count", "not-atomic", *VARIANTS])

@@ -49,7 +49,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
             yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"
-    if record.result(WORDS) == "wrong":
+    if record.result(WORDS) == "wrong" and record.words and record.words.wrong:
         yield "\n" + _wrap(
             "Your counts differ from the serial count even without faults. The fault tests "
             "therefore use your own fault-free result as the baseline, provided that it covers "

@@ -59,12 +59,14 @@ class GradeRecord:
 
     @property
     def words(self) -> RunVerdict | None:
-        """The verdict for the "words" test, which passes if any run had exact counts."""
+        """The verdict for the "words" test, which passes if any run had exact counts.
+
+        If top() is broken, only the runs that got far enough to show it are considered.
+        """
+        runs = [run for run in self.runs if run.outcome.top_error] or self.runs
         order = ("correct", "wrong", "unknown")
         # Older versions did not store this verdict, but always compared with the serial count.
-        verdicts = [
-            run.words or run.verdict for run in self.runs if run.words or run.verdict.correct
-        ]
+        verdicts = [run.words or run.verdict for run in runs if run.words or run.verdict.correct]
         return min(verdicts, key=lambda verdict: order.index(verdict.result), default=None)
 
     @property

@@ -48,6 +48,7 @@ class Sandbox:
         self._task = task
         self._python = python
         self._count = submission.install(task)
+        self._client_duties = submission.client_duties(task)
         self._redis = RedisService(server, task.user + 1)
         self._writes = Writes(self._redis)
         self._nemesis = Nemesis(task.fault, self._redis, self._writes, task.seed)
@@ -80,7 +81,7 @@ class Sandbox:
             faults.result()
         output.wait(LOG_SECONDS)
         log = read_as(self._task.user, submission.LOG, LOG_SECONDS)
-        report = read_as(self._task.user, submission.REPORT, LOG_SECONDS).text[:REPORT_LENGTH]
+        report = self._report(submission.REPORT)
         traceback = output.traceback or log.traceback
         found = self._found()
         redis_error = found.pop("ended")
@@ -111,7 +112,13 @@ class Sandbox:
             single_write=self._writes.single_write,
             client_failed=bool(report),
             readers=self._readers if left else 0,
+            abandoned=self._nemesis.abandoned,
+            top_error=self._report(submission.TOP_REPORT),
+            client_duties=self._client_duties,
         )
+
+    def _report(self, path: str) -> str:
+        return read_as(self._task.user, path, LOG_SECONDS).text[:REPORT_LENGTH]
 
     def _was_hit_by_restart(self, traceback: str) -> bool:
         if self._task.fault != "redis":

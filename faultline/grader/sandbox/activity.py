@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -53,6 +54,16 @@ def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
         with suppress(psutil.Error):
             if process.pid != client and PROGRAMS not in " ".join(process.cmdline()):
                 found.append(process)
+    return found
+
+
+def cpu_limiters() -> dict[psutil.Process, int]:
+    """Return the running `cpulimit` stand-ins, each with the PID that it slows down."""
+    found = {}
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):
+            if target := re.search(r"/cpulimit .*-p(?:id)?[ =]?(\d+)", " ".join(process.cmdline())):
+                found[process] = int(target[1])
     return found
 
 

@@ -12,64 +12,62 @@ from __future__ import annotations
 import random
 import time
 from contextlib import suppress
-from signal import SIGKILL
 
 import psutil
-from redis.exceptions import ResponseError
 
 from faultline.grader.sandbox.redis_service import Entries, RedisService
-from faultline.grader.sandbox.task import MISSED
-from faultline.grader.sandbox.writes import HOLD_SECONDS, POLL_SECONDS, Stopped, Writes, by_port
+from faultline.grader.sandbox.rollback import Rollback
+from faultline.grader.sandbox.task import MISSED, MISSED_COMMIT, NO_FAULTS
+from faultline.grader.sandbox.turns import Turns
+from faultline.grader.sandbox.writes import GET_ENTRY, HOLD_SECONDS, POLL_SECONDS, Stopped, Writes
 
 #: The final kill happens when this many files are unread, just before the workers run out of work.
 LAST = 24
 #: How long the workers have to take over a straggler's file once all files have been read.
 STOPPED_SECONDS = 30.0
-#: How long to pause the job while waiting for the submission to save a checkpoint.
-CHECKPOINT_SECONDS = 8.0
 NO_TAKEOVER = "The straggler's file was not taken over"
 
 
 class Nemesis:
     """Injects one kind of fault at random points in the job, determined by the seed.
 
-    See `Outcome` for the meaning of ``unmet``.
+    See `Outcome` for the meaning of ``unmet`` and ``abandoned``.
     """
 
     def __init__(self, fault: str, redis: RedisService, writes: Writes, seed: int) -> None:
-        self._break = {"slow": self._stop, "crash": self._kill, "redis": self._kill_redis}.get(
-            fault
-        )
-        self._redis, self._writes = redis, writes
+        self._fault, self._redis, self._writes = fault, redis, writes
+        self._turns = Turns(redis, writes)
+        self._rollback = Rollback(redis, writes, self._turns)
         rng = random.Random(seed)  # noqa: S311
-        # The fraction of files that should still be unread when each fault is injected.
-        parts = {"slow": 1, "crash": 1, "redis": 2}.get(fault, 0)
-        self._parts = sorted((rng.uniform(0.4, 1) for _ in range(parts)), reverse=True)
-        self._parts += [0.0] if fault == "crash" else []
+        part, other = rng.uniform(0.4, 1), rng.uniform(0.4, 1)
+        #: The remaining faults, each with the fraction of files that should still be unread.
+        self._plan = {
+            "crash": [(part, self._kill_reader), (part, self._kill_writer), (0.0, self._kill_last)],
+            "slow": [(part, self._stop)],
+            "stream": [(1.0, self._kill_reader)],
+            "redis": [(max(part, other), self._kill_redis), (min(part, other), self._kill_redis)],
+        }.get(fault, [])
+        self.abandoned = 0
         self._files = 0
         self._began = time.monotonic()
         self._done: list[str] = []
         self._stopped: psutil.Process | None = None
         self._unread_at = 0.0
         self._had_pending = False
-        #: For each Redis run ID, the number of saves to ignore because they preceded the job.
-        self._saves: dict[str, int] = {}
-        self._has_saved, self._waited = False, 0.0
         self._unmet: list[str] = []
 
     @property
     def done(self) -> list[str]:
-        """The injected faults with their times, or [MISSED] if none could be injected."""
-        return self._done or ([MISSED] if self._break else [])
+        """The injected faults with their times, and a note if an essential one is missing."""
+        if not self._done:
+            return [MISSED] if self._plan else []
+        if any(inject == self._kill_writer for _, inject in self._plan):
+            return [*self._done, MISSED_COMMIT]
+        return self._done
 
     @property
     def unmet(self) -> list[str]:
-        if self._waited < CHECKPOINT_SECONDS or self._has_saved:
-            return self._unmet
-        return [
-            "The submission never saved a checkpoint with BGSAVE. The grader paused the job for "
-            f"{CHECKPOINT_SECONDS:g} s to wait for one."
-        ]
+        return self._unmet + self._rollback.unmet
 
     def poll(self, client: int) -> None:
         """Inject the next fault if it is due. Call this frequently.
@@ -78,21 +76,24 @@ class Nemesis:
 
         Raises RedisError if a Redis command fails.
         """
-        if not self._break:
+        if self._fault in NO_FAULTS:
             return
         # Read the saves first, so that a checkpoint taken after the last file does not count.
-        saves = self._redis.saves() if self._break == self._kill_redis else None
+        saves = self._redis.saves() if self._fault == "redis" else None
         entries = self._redis.entries()
         self._files = max(self._files, entries.left)
         self._had_pending |= bool(entries.pending)
         if self._stopped:
             self._follow_straggler(self._stopped, client, entries)
         if saves and self._is_under_way(entries):
-            self._note_saves(*saves)
-        if not self._parts or not self._is_due(max(self._parts[0] * self._files, LAST)):
-            return
-        if self._break(client):
-            self._parts.pop(0)
+            self._rollback.note_saves(*saves)
+        while self._plan:
+            part, inject = self._plan[0]
+            # Workers can drain a stream as fast as its files arrive, so be ready before they do.
+            is_due = self._fault == "stream" or self._is_due(max(part * self._files, LAST))
+            if not is_due or not inject(client):
+                return
+            self._plan.pop(0)
 
     def _is_due(self, unread: float) -> bool:
         """Return whether it is time to inject the next fault.
@@ -121,87 +122,45 @@ class Nemesis:
     def _note(self, text: str) -> None:
         self._done.append(f"{time.monotonic() - self._began:.1f} s: {text}")
 
-    def _kill(self, client: int) -> bool:
-        if found := self._writes.stop_in_commit(client, later=bool(self._done)):
+    def _kill_reader(self, client: int) -> bool:
+        """Kill a worker that holds an entry, so that another worker has to take it over."""
+        if found := self._turns.stop_with_entry(client):
             found.worker.kill()
-            self._note(f"worker {found.worker.pid} killed after sending {found.command}")
+            self.abandoned += 1
+            self._note(f"worker {found.worker.pid} killed after reading an entry")
         return bool(found)
+
+    def _kill_writer(self, client: int) -> bool:
+        """Kill a worker after the first command of its commit."""
+        if found := self._writes.stop_in_commit(client):
+            self._kill(found)
+        return bool(found)
+
+    def _kill_last(self, client: int) -> bool:
+        """Kill a worker after the second command of its commit, or a reader if there is none."""
+        if not (found := self._writes.stop_in_commit(client)):
+            return False
+        second = self._writes.step(found)
+        if not second or second.command.lower() in GET_ENTRY:
+            return self._kill_reader(client)  # this also resumes the stopped worker
+        self._kill(second)
+        return True
+
+    def _kill(self, stopped: Stopped) -> None:
+        stopped.worker.kill()
+        self._note(f"worker {stopped.worker.pid} killed after sending {stopped.command}")
 
     def _kill_redis(self, client: int) -> bool:
-        """Kill Redis in the middle of a worker's commit.
-
-        If the submission saves checkpoints, Redis restarts from a checkpoint taken during that
-        commit. This is a fair test, because the submission could have saved one at the same moment.
-        """
-        with self._redis.lock:  # the client restarts Redis, too
-            self._await_checkpoint()
-            if found := self._writes.stop_in_commit(client, later=bool(self._done)):
-                try:
-                    if self._has_saved:
-                        self._lose_work(found)
-                    self._redis.restart(SIGKILL)
-                finally:
-                    found.worker.resume()
-                note = "Redis killed"
-                if self._has_saved:
-                    note += f" and rolled back to just after a worker sent {found.command}"
-                self._note(note)
-        return bool(found)
-
-    def _note_saves(self, start: str, saves: int) -> None:
-        self._has_saved |= saves > self._saves.setdefault(start, 0 if self._saves else saves)
-
-    def _await_checkpoint(self) -> None:
-        """Pause the job while waiting for the submission to save a checkpoint.
-
-        Otherwise, the job could finish before its first checkpoint.
-        """
-        with self._writes.hold():
-            while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
-                began = time.monotonic()
-                time.sleep(10 * POLL_SECONDS)
-                self._note_saves(*self._redis.saves())
-                self._waited += time.monotonic() - began
-
-    def _lose_work(self, stopped: Stopped) -> None:
-        """Make sure that some work will be lost when Redis is killed.
-
-        This saves a checkpoint, then waits briefly for another file to be counted. The paused
-        worker is also allowed to send its next write now. Otherwise, that write would arrive after
-        Redis restarts and complete the commit that we want to interrupt.
-        """
-        saved, left = -1.0, 0
-        until = time.monotonic() + 2 * HOLD_SECONDS
-        while time.monotonic() < until:
-            if self._redis.checkpoint() != saved:  # the client also saves checkpoints
-                with suppress(ResponseError):  # a save is already in progress
-                    self._redis.client.save()
-                    saved, left = self._redis.checkpoint(), self._redis.entries().left
-                    self._writes.step(stopped)
-            elif self._redis.entries().left < left:
-                return
-            time.sleep(POLL_SECONDS)
+        if note := self._rollback.kill_redis(client, later=bool(self._done)):
+            self._note(note)
+        return bool(note)
 
     def _stop(self, client: int) -> bool:
         """Create a straggler by pausing a worker just as it receives a file to count."""
-        workers = by_port(client)
-        until = time.monotonic() + 2 * HOLD_SECONDS
-        while time.monotonic() < until:  # each iteration lets the workers reach their next write
-            with self._writes.hold():
-                held: dict[str, str] = {}
-                while not held and time.monotonic() < until:
-                    time.sleep(POLL_SECONDS)
-                    held = {
-                        port: name for port, name in self._writes.held().items() if port in workers
-                    }
-                asking = [port for port, name in held.items() if name == "xreadgroup"]
-                # With more readers than unread entries, this worker might not receive one.
-                if asking and self._redis.entries().unread >= len(asking):
-                    self._stopped, self._unread_at = workers[asking[0]], time.monotonic()
-                    self._stopped.suspend()
-                    self._note(f"worker {self._stopped.pid} paused until the other workers finish")
-                    return True
-        return False
+        if found := self._turns.stop_with_entry(client):
+            self._stopped, self._unread_at = found.worker, time.monotonic()
+            self._note(f"worker {found.worker.pid} paused until the other workers finish")
+        return bool(found)
 
     def _follow_straggler(self, straggler: psutil.Process, client: int, entries: Entries) -> None:
         """Resume the paused worker once the other workers have had a chance to take over.

@@ -9,6 +9,7 @@ import ast
 import glob
 import json
 import os
+import re
 import shutil
 import subprocess
 from contextlib import suppress
@@ -22,6 +23,10 @@ SOURCE, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data"
 CLIENTS = Path(__file__).parent / "clients"
 #: The log file that the course uses, and the file where our client reports a fatal error.
 LOG, REPORT = "/tmp/wc.log", "/tmp/client-report"  # noqa: S108 - inside the sandbox
+#: The file where our client reports a problem with `MyRedis.top()`.
+TOP_REPORT = f"{REPORT}-top"
+#: The work that a submission may do in its client.py, and a pattern that the file must then match.
+CLIENT_DUTIES = {"setup": rb"\S", "takeovers": rb"claim", "checkpoints": rb"bgsave|checkpoint"}
 NAMES = {"IN": STREAM, "FNAME": "fname", "COUNT": "count"}
 #: Files larger than this many bytes are assumed to be data, and are symlinked instead of copied.
 LARGE = 1 << 20
@@ -58,8 +63,18 @@ def client(task: Task) -> list[str]:
     """
     if task.keep_client:
         return ["client.py"]
-    own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM, "REPORT": REPORT}
+    own = {"FAULT": task.fault, "OLDER": is_older(), "IN": STREAM}
+    own |= {"REPORT": REPORT, "TOP_REPORT": TOP_REPORT}
     return [str(CLIENTS / "client.py"), json.dumps(settings(task) | own)]
+
+
+def client_duties(task: Task) -> list[str]:
+    """Return the work that may be left undone because the submission's client.py is not run."""
+    path = HOME / "client.py"
+    if task.keep_client or path.is_symlink() or not path.is_file():
+        return []
+    code = path.read_bytes().lower()
+    return [duty for duty, pattern in CLIENT_DUTIES.items() if re.search(pattern, code)]
 
 
 def _files(task: Task) -> list[Path]:

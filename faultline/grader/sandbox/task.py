@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 FAULTS = {
     "none": "no faults",
-    "crash": "2 of 8 workers crash right after reading an entry, and 2 more crash mid-commit",
+    "crash": "up to 5 of 8 workers crash, either right after reading an entry or mid-commit",
     "slow": "2 of 8 workers sleep for a second per entry, and 1 is paused until the rest finish",
     "redis": "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
     "one-worker": "a single worker, with no faults",
@@ -15,9 +15,13 @@ FAULTS = {
 #: The entries in FAULTS that do not inject a fault.
 NO_FAULTS = ("none", "one-worker")
 #: The name and description of the tokenization test, which is reported alongside the fault tests.
-WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count"
+WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count, and top() works"
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
+#: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
+MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
+#: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.
+NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
 TIMED_OUT = "The run timed out"
 #: The faults that are tested by default, and for each lab.
@@ -87,6 +91,9 @@ class Outcome:
     - ``single_write``: a command that changed counts outside a function or transaction.
     - ``client_failed``: whether the run ended because a call from the grader's client failed.
     - ``readers``: the number of workers blocked in XREADGROUP at the end.
+    - ``abandoned``: the number of workers that the grader killed while they held an entry.
+    - ``top_error``: what is wrong with `MyRedis.top()`, which affects only the "words" test.
+    - ``client_duties``: what the submission's client.py may be needed for, if it was not run.
     """
 
     ended: str
@@ -112,3 +119,6 @@ class Outcome:
     single_write: str = ""
     client_failed: bool = False
     readers: int = 0
+    abandoned: int = 0
+    top_error: str = ""
+    client_duties: list[str] = field(default_factory=list)

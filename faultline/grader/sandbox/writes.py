@@ -7,7 +7,7 @@ Redis run the blocked command. If the commit needs more than one command, it is 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
@@ -68,41 +68,50 @@ class Writes:
         rows = self._redis.client.client_list()
         return {_port(row): row["cmd"] for row in rows if "b" in row["flags"]}
 
-    def stop_in_commit(self, client: int, *, later: bool) -> Stopped | None:
+    def stop_in_commit(self, client: int) -> Stopped | None:
         """Suspend a worker just after it sends the first Redis command of a commit.
 
-        Return None if no worker is committing. If ``later`` is true, the worker is allowed to send
-        one more command. If its commit is atomic, that extra command simply fetches the next stream
-        entry.
+        Return None if no worker is committing.
         """
         writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
-        for tries_left in reversed(range(TRIES)):
-            with self.hold() as before:
-                workers = by_port(client)
-                until = time.monotonic() + HOLD_SECONDS
-                # Prefer workers that have not started committing. Any other worker might be on the
-                # last command of its commit, where a kill would be harmless.
-                counting = {port for port in workers if before.get(port) not in writes}
-                while True:
-                    held = {port: name for port, name in self.held().items() if port in workers}
-                    commits = [port for port in held if held[port] in writes]
-                    port = next((port for port in commits if port in counting), "")
-                    if port or held.keys() == workers.keys() or time.monotonic() > until:
+        readers: list[psutil.Process] = []
+        try:
+            for tries_left in reversed(range(TRIES)):
+                with self.hold() as before:
+                    resume(readers)
+                    readers = []
+                    workers = by_port(client)
+                    until = time.monotonic() + HOLD_SECONDS
+                    # Prefer workers that have not started committing. Any other worker might be on
+                    # the last command of its commit, where a kill would be harmless.
+                    counting = {port for port in workers if before.get(port) not in writes}
+                    while True:
+                        held = {port: name for port, name in self.held().items() if port in workers}
+                        commits = [port for port in held if held[port] in writes]
+                        port = next((port for port in commits if port in counting), "")
+                        if port or held.keys() == workers.keys() or time.monotonic() > until:
+                            break
+                        time.sleep(POLL_SECONDS)
+                    if not held:
                         break
-                    time.sleep(POLL_SECONDS)
-                if not commits:
-                    return None
-                if port or not tries_left:
-                    port = port or commits[0]
-                    stopped = Stopped(workers[port], port, held[port].upper())
-                    stopped.worker.suspend()
-                    self._record_command(port)
-                    break
-            time.sleep(POLL_SECONDS)
-        return self.step(stopped) if later else stopped
+                    if port or (commits and not tries_left):
+                        port = port or commits[0]
+                        workers[port].suspend()
+                        self._record_command(port)
+                        return Stopped(workers[port], port, held[port].upper())
+                    # A fast worker could otherwise read and commit a file between two tries.
+                    readers = [workers[port] for port in held if port not in commits]
+                    suspend(readers)
+                time.sleep(POLL_SECONDS)
+            return None
+        finally:
+            resume(readers)
 
-    def step(self, stopped: Stopped) -> Stopped:
-        """Let a stopped worker send its next write, and stop it again."""
+    def step(self, stopped: Stopped) -> Stopped | None:
+        """Let a stopped worker send its next write, and stop it again.
+
+        Return None if it sends nothing within HOLD_SECONDS.
+        """
         until = time.monotonic() + HOLD_SECONDS
         worker, port = stopped.worker, stopped.port
         with self.hold():
@@ -111,13 +120,25 @@ class Writes:
                 time.sleep(POLL_SECONDS)
             worker.suspend()
             self._record_command(port)
-        return Stopped(worker, port, held.get(port, stopped.command).upper())
+        return Stopped(worker, port, held[port].upper()) if port in held else None
 
     def _record_command(self, port: str) -> None:
         """Record a client's last command if it changed the counts outside a transaction."""
         for row in self._redis.client.client_list():
             if _port(row) == port and row["cmd"] in ("zincrby", "zadd") and "x" not in row["flags"]:
                 self.single_write = row["cmd"].upper()
+
+
+def suspend(workers: Iterable[psutil.Process]) -> None:
+    for worker in workers:
+        with suppress(psutil.NoSuchProcess):
+            worker.suspend()
+
+
+def resume(workers: Iterable[psutil.Process]) -> None:
+    for worker in workers:
+        with suppress(psutil.NoSuchProcess):
+            worker.resume()
 
 
 def _port(row: dict[str, str]) -> str:

@@ -4,7 +4,7 @@
 
 It supports submissions for both the current and the older version of the course. SETTINGS is a JSON
 object built by sandbox/submission.py. If a call into the submission fails, the error is written to
-the file named in SETTINGS["REPORT"].
+the file named in SETTINGS["REPORT"], or in SETTINGS["TOP_REPORT"] if the call was to top().
 """
 
 import glob
@@ -41,27 +41,39 @@ def step(failure):
         if os.getpid() != CLIENT:  # forked workers also pass through here when they exit
             raise
         traceback.print_exc()
-        text = traceback.format_exception_only(type(error), error)[-1].strip()
-        with suppress(OSError), open(SETTINGS["REPORT"], "w", errors="replace") as report:
-            report.write(f"{failure}: {text}")
+        report("REPORT", f"{failure}: {describe(error)}")
         os._exit(1)
 
 
+def describe(error):
+    return traceback.format_exception_only(type(error), error)[-1].strip()
+
+
+def report(name, text):
+    with suppress(OSError), open(SETTINGS[name], "w", errors="replace") as file:
+        file.write(text)
+
+
 def call(rds, name, *arguments):
-    """Call a method of the submission's `MyRedis` class, retrying while Redis is down.
+    """Call a method of the submission's `MyRedis` class, and end the run if it fails."""
+    with step(f"The client's call to MyRedis.{name}() failed"):
+        return retry(getattr(rds, name), *arguments)
+
+
+def retry(method, *arguments):
+    """Call a method, retrying while Redis is down.
 
     The course's own client never makes a call while Redis is down, so submissions are not expected
     to retry.
     """
     until = time.monotonic() + TIMEOUT_SECONDS
-    with step(f"The client's call to MyRedis.{name}() failed"):
-        while True:
-            try:
-                return getattr(rds, name)(*arguments)
-            except ConnectionError:
-                if FAULT != "redis" or time.monotonic() > until:
-                    raise
-            time.sleep(0.1)
+    while True:
+        try:
+            return method(*arguments)
+        except ConnectionError:
+            if FAULT != "redis" or time.monotonic() > until:
+                raise
+        time.sleep(0.1)
 
 
 def load(module, name):
@@ -73,7 +85,7 @@ def start_workers(kind, rds):
     flags = [{}] * SETTINGS["N_NORMAL_WORKERS"]
     flags += [{"crash": True}] * SETTINGS["N_CRASHING_WORKERS"]
     flags += [{"slow": True}] * SETTINGS["N_SLEEPING_WORKERS"]
-    with step("The grader's client could not create a WcWorker (use --keep-client to run yours)"):
+    with step("The grader's client could not create a WcWorker"):
         taken = inspect.signature(kind).parameters.values()
         takes_rds = any(one.name == "rds" or one.kind is one.VAR_KEYWORD for one in taken)
         shared = {"rds": rds} if OLDER and takes_rds else {}
@@ -165,6 +177,18 @@ def restart(rds):
         call(rds, "restart", SETTINGS["REDIS_DOWNTIME"], *ports)
 
 
+def print_top(rds):
+    """Print the most frequent words. A mistake in top() is reported but does not fail the run."""
+    rule = "MyRedis.top() must return (bytes, count) pairs"
+    try:
+        for word, count in retry(rds.top, 3):
+            if not isinstance(word, bytes):
+                report("TOP_REPORT", f"{rule}, but it returned the {type(word).__name__} {word!r}.")
+            print(f"{word.decode() if isinstance(word, bytes) else word}: {int(count)}")
+    except Exception as error:
+        report("TOP_REPORT", f"{rule}, but using it raised {describe(error)}")
+
+
 def main():
     sys.path[0] = os.getcwd()
     del sys.argv[1:]
@@ -175,10 +199,7 @@ def main():
         rds = storage()
     files = sorted(filter(os.path.isfile, glob.glob(SETTINGS["DATA_PATH"], recursive=True)))
     (stream if FAULT == "stream" else batch)(kind, rds, files)
-    top = call(rds, "top", 3)
-    with step("MyRedis.top() must return (bytes, count) pairs"):
-        lines = [f"{word.decode()}: {int(count)}" for word, count in top]
-    print(*lines, sep="\n")
+    print_top(rds)
 
 
 if __name__ == "__main__":
