@@ -92,7 +92,8 @@ class Injection(FaultReport[A]):
 
         The message is only shown in human-readable output.
         """
-        if not self.listener.is_person or self.targets[0].program != "worker":
+        target = self.targets[0]
+        if not self.listener.is_person or target.is_own or target.program != "worker":
             return
         if job_may_be_running(self.hosts):
             self.say("Run `fab status` to see each worker's throughput.")
