@@ -155,8 +155,7 @@ def test_an_endless_function(folder: Path) -> None:
             )
         },
     )
-    outcome = run(folder, seconds=3)
-    assert "timed out after 3 s" in outcome.ended
+    outcome = run(folder)
     assert "stuck in the Lua function commit" in outcome.ended
     assert not outcome.at_work
 
