@@ -14,6 +14,7 @@ from faultline.tasks.command import Command, Error, Options, Reply
 from faultline.tasks.faults import FaultCommands
 from faultline.tasks.hosts import HostCommands
 from faultline.tasks.jobs import JobCommands
+from faultline.tasks.lasting import note_command
 from faultline.tasks.results import ResultCommands
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
@@ -71,6 +72,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         except CommandError as error:
             reply = Reply.of_error(error)
             codes = ()  # always raise, because the command was killed or never started
+        note_command(self, command.name, reply.answer)
         return _answer(command.name, reply, codes)
 
 

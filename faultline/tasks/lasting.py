@@ -17,8 +17,8 @@ Key = Literal[
     "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
     "id", "seconds", "cuts", "links", "firewall", "reachability", "round_trip_ms",
 ]  # fmt: skip
-#: Process faults held by open `with` blocks, as {ID: (inventory, kind, host, target)}.
-_held: dict[str, tuple[object, ...]] = {}
+#: The faults that are held by open `with` blocks, by `id()`.
+_held: dict[int, "Fault"] = {}
 
 
 class Fault(dict[Key, Any]):
@@ -33,6 +33,7 @@ class Fault(dict[Key, Any]):
         self._cluster, self._began = cluster, began
         faults = [] if self.get("dry_run") else self.get("faults", [])
         self._parts: list[Lasting] = faults
+        self._released: list[Lasting] = []  # the parts that the caller's own commands have ended
 
     def __enter__(self) -> Self:
         """Keep the fault active until the `with` block exits.
@@ -45,22 +46,32 @@ class Fault(dict[Key, Any]):
                 "Killed processes restart immediately. Pass for_=SECONDS to keep them down during"
                 " the block."
             )
-        for part in self._parts:
-            if part["target"] != part["id"]:  # link and host faults can overlap safely
-                _held[part["id"]] = _place(self._cluster, part)
+        _held[id(self)] = self
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
-        """Heal the fault. Raises Error if that fails, or if the fault expired during the block."""
+        """Heal the fault.
+
+        Raises Error if that fails, or if the fault expired or was ended by someone else during the
+        block. The test did not run under the conditions that it asked for, so it must not pass.
+        """
+        __tracebackhide__ = True
         lasted = time.monotonic() - self._began
-        limits = [fault["seconds_left"] for fault in self.end()]
-        if error is None and limits and lasted > min(limits):
+        early = [part for part in self.end() if part not in self._released]
+        if error is not None or not early:
+            return
+        if lasted > (limit := min(part["seconds_left"] for part in early)):
             raise Error(
-                f"The fault expired after {min(limits):g} s, before the block finished."
+                f"The fault expired after {limit:g} s, before the block finished."
                 " Pass a longer duration as for_=SECONDS."
             )
+        raise Error(
+            f"The fault {early[0]['id']} on {early[0]['host']} ended before the block finished."
+            " Someone else healed it or restarted its target. Make sure that nothing else is using"
+            " this cluster."
+        )
 
     def end(self) -> list["Lasting"]:
         """Heal the fault on all of its targets.
@@ -68,10 +79,9 @@ class Fault(dict[Key, Any]):
         Return a list of dictionaries describing any targets where the fault had already expired or
         been healed. Raises `Error` if a host is unreachable or fails to heal the fault.
         """
+        _held.pop(id(self), None)
         if not self._parts:
             return []
-        for part in self._parts:
-            _held.pop(part["id"], None)
         try:
             answer = self._cluster.heal(only={part["id"] for part in self._parts})
         except Error as error:
@@ -80,7 +90,29 @@ class Fault(dict[Key, Any]):
             if error.exit_code != 1 or "not_healed" in answer or "healed" not in answer:
                 raise
         ended = {(fault["id"], fault["host"]) for fault in answer["healed"]}
+        self._released += [part for part in self._parts if (part["id"], part["host"]) in ended]
         return [part for part in self._parts if (part["id"], part["host"]) not in ended]
+
+
+def note_command(cluster: object, name: str, answer: Mapping[str, Any]) -> None:
+    """Record which held faults a command has ended, so that their blocks do not raise an error."""
+    for fault in [*_held.values()]:
+        if fault._cluster is cluster and not answer.get("dry_run"):
+            fault._released += [part for part in fault._parts if _ends(name, answer, part)]
+
+
+def _ends(name: str, answer: Mapping[str, Any], part: "Lasting") -> bool:
+    """Return True if a command with the given result may have ended a fault on one target."""
+    if name in ("restart", "provision"):
+        return part["fault"].startswith(("pause", "stop", "kill", "power-cut"))
+    healed = [one if isinstance(one, str) else one["id"] for one in answer.get("healed", ())]
+    if part["id"] in healed or name == "destroy":
+        return True
+    if not name.startswith(("kill", "stop", "wipe", "power-cut")):
+        return False
+    hits = (hit for key in ("killed", "wiped", "faults") for hit in answer.get(key, ()))
+    is_hit = any((hit["host"], hit["target"]) == (part["host"], part["target"]) for hit in hits)
+    return is_hit and part["fault"].startswith("pause")  # a pause ends when its process dies
 
 
 def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
@@ -98,10 +130,16 @@ def lasting(
 
     @wraps(method)
     def run(self: Any, /, *values: P.args, **options: P.kwargs) -> Fault:
-        if _held and not options.get("dry_run"):
+        held = [
+            _place(fault._cluster, part)
+            for fault in [*_held.values()]
+            for part in fault._parts
+            if part["target"] != part["id"]  # link and host faults can overlap safely
+        ]
+        if held and not options.get("dry_run"):
             plan: Any = method(self, *values, **options | {"dry_run": True})  # type: ignore[arg-type]
             for part in plan.get("faults", ()):
-                if _place(self, part) in list(_held.values()):
+                if _place(self, part) in held:
                     raise Error(
                         f"{part['host']} {part['target']} already has a {part['fault']} fault from"
                         " an outer block. Call end() on that fault before replacing it."
