@@ -90,6 +90,9 @@ class Cluster(CoreCluster, StudyCommands):
                 time.sleep(3)
             assert history.judge()
 
+        To inject a fault into a client, call `pause` or `kill` with `process="client"`. A client
+        can also pause itself with `history.pause(seconds)`.
+
         - ``function``: called as `function(history, host)` in each client process. It should loop
           over `history.values()` and record its operations.
         - ``hosts``: the hosts to run clients on (default: all).

@@ -37,6 +37,8 @@ class Injection(FaultReport[A]):
         if reason := kind.refusal(request.inventory):
             raise UsageError(f"{kind.name}: {reason}")
         self.targets, seed = select(request, kind.program)
+        if self.targets[0].is_client and not kind.targets_clients:
+            raise UsageError(f"`{kind.name}` cannot target a client. Use `pause` or `kill`.")
         # If word counting is disabled, a program named redis belongs to the user.
         self.kind = kind.on(self.targets[0].program) if request.inventory.cluster.counting else kind
         self.hosts = Hosts(request.inventory)

@@ -60,6 +60,8 @@ class Kind:
     lasts: bool = False
     #: True if the target may lose unsaved data.
     loses_data: bool = False
+    #: True if the fault can also target the processes of `cluster.clients()`.
+    targets_clients: bool = False
     #: True if the command asks for confirmation unless --yes is given.
     asks: bool = False
     #: Returns an error message if the cluster does not support this fault, or "" if it does.

@@ -9,16 +9,23 @@ explicitly.
 from __future__ import annotations
 
 import random
+import re
 from dataclasses import dataclass
+from itertools import groupby
 
 from faultline.faults.kind import ANY, HOST
 from faultline.faults.options import FaultCall, seed_of
+from provision.agent.faults.clients import running_clients
 from provision.host.layout import program_names
 from provision.inventory.fields import nearest
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import count
 from provision.named_inventory import named_hosts, require_counting
 from provision.reporting.exit_codes import UsageError
+from provision.reporting.formats import format_list
+
+#: The process names that select the clients of `cluster.clients()`.
+CLIENT = re.compile(r"client(-\d+)?")
 
 
 @dataclass(frozen=True)
@@ -50,6 +57,11 @@ class Target:
     def is_own(self) -> bool:
         """True if this is one of the user's programs."""
         return any(program.name == self.name for program in self.inventory.programs)
+
+    @property
+    def is_client(self) -> bool:
+        """True if this is a process of `cluster.clients()`."""
+        return bool(CLIENT.fullmatch(self.name)) and not self.is_own
 
     @property
     def group(self) -> str:
@@ -93,7 +105,7 @@ def select(
         return [random.Random(seed).choice(matching)], seed  # noqa: S311 - not secret
     if request.host is None:
         return matching[:1], None
-    return [target for target in matching if target.name == matching[0].name], None
+    return [next(targets) for _, targets in groupby(matching, lambda one: one.host)], None
 
 
 def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
@@ -123,9 +135,27 @@ def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Ta
             allowed = count(0, workers.max_per_host - 1)
             numbers = [allowed.option("--worker", str(worker).removeprefix("worker-"))]
         return [Target(inventory, host, f"worker-{n}") for host in hosts for n in numbers]
+    if name not in known and CLIENT.fullmatch(name):
+        return _clients(request, name)
     if name not in known:
         raise UsageError(f"--process {name} does not match any process. {nearest(name, known)}")
     hosts = [host for host in inventory.hosts if name in names[host]]
     return [
         Target(inventory, h, name) for h in named_hosts(inventory, "--host", request.host, hosts)
     ]
+
+
+def _clients(request: FaultCall, name: str) -> list[Target]:
+    """Return the running clients that match --host. The name "client" matches all of them."""
+    inventory, targets = request.inventory, []
+    hosts = named_hosts(inventory, "--host", request.host)
+    for host in hosts:
+        running = sorted(running_clients(inventory.folder(host)), key=lambda one: (len(one), one))
+        targets += [Target(inventory, host, one) for one in running if name in ("client", one)]
+    without = [host.name for host in hosts if all(target.host != host for target in targets)]
+    if not targets or (without and request.host is not None):
+        raise UsageError(
+            f"No {name} is running on {format_list(without, 'or')}. Clients only exist inside a"
+            " `with cluster.clients(...)` block, and are named client-1, client-2 and so on."
+        )
+    return targets

@@ -15,6 +15,7 @@ VERSION = 1
 MESSAGES = {
     "faults.engine": ("StartFault", "EndFaults", "ListFaults"),
     "faults.process": ("Kill", "Pause", "Stop"),
+    "faults.clients": ("KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),
     "faults.word_count": ("ArmCrashPoint", "WipeRedis"),
     "faults.partition": ("Partition", "StallClients"),

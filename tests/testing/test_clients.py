@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import os
 import re
 import socket
 import threading
+import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from random import random
 from typing import Any
+from unittest import mock
 
 import psutil
 import pytest
 import redis
 
 import faultline
+from cgroups.processes import thread_states
 from faultline.history.operation import Operation, read
 from tests.netns import netns_cluster, poll
+from tests.testing import settings
 
 pytestmark = pytest.mark.cluster
 REDIS = "redis-server --protected-mode no --port 7000"
 #: Its thread is shared by all who use this module in one process, as those of gRPC are.
 POOL = ThreadPoolExecutor(1)
+KEY = str(uuid.uuid4())
 
 
 @pytest.fixture(scope="module")
@@ -172,3 +179,134 @@ def test_what_is_refused_before_a_client_starts(cluster: faultline.Cluster) -> N
     ):
         with pytest.raises(faultline.Error, match=said), cluster.clients(function, **options):
             pass
+
+
+def visible_values():
+    return {
+        "global": KEY,
+        "another module": settings.KEY,
+        "patched": settings.LEVEL,
+        "deleted": hasattr(settings, "DELETED"),
+        "mutated": settings.OPTIONS,
+        "class": settings.Store.prefix,
+        "default": settings.Request().key,
+        "closure": settings.closure(),
+        "cached": settings.run_id(),
+        "sentinel": settings.is_unset(),
+        "unpicklable object": settings.STORE.table,
+        "library object": settings.LOCK.name,
+        "library module": redis.VERSION,
+        "library class": redis.Redis().ping(),
+        "environment": os.environ["LEVEL"],
+    }
+
+
+def reports_values(history, host):
+    with history.write("values", visible_values()), history.write("random", random()):
+        pass
+
+
+@pytest.mark.parametrize("level", ["very/strong"])
+def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
+    # Given values that are random, or that the test has changed since it imported them
+    settings.OPTIONS["quorum"] = 2
+    settings.run_id()
+    monkeypatch.setattr(settings, "LEVEL", level)
+    monkeypatch.delattr(settings, "DELETED")
+    monkeypatch.setattr(settings, "DB", redis.Redis(db=2))
+    monkeypatch.setattr(redis, "VERSION", level)
+    monkeypatch.setenv("LEVEL", level)
+    with (
+        mock.patch("redis.Redis.ping", lambda _: level),  # noqa: PT008 - must be picklable
+        cluster.clients(reports_values) as history,
+    ):
+        expected = visible_values()
+    # Expect both clients to see them, but to have separate random generators
+    assert [one.value for one in operations(history) if one.of == "values"] == [expected] * 2
+    assert len({one.value for one in operations(history) if one.of == "random"}) == 2
+    assert history.run.name.startswith("test_clients_see_the_same_values_as_the_test-very-strong-")
+    # If a client uses a patched value that cannot be copied, expect an error, not the old value
+    error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
+    with error, cluster.clients(lambda history, host: settings.DB.ping(), hosts="h1"):
+        pass
+
+
+def test_clients_can_be_paused_and_killed(cluster):
+    def started(client):
+        return sum(one.process == client for one in operations(history))
+
+    def wait_for_progress(client):
+        before = started(client)
+        poll(lambda: started(client) > before + 5)
+
+    def client(history, host):
+        store = redis.Redis(host.addresses["h1"], 7000, socket_timeout=60)
+        for value in history.values():
+            with history.add("faulty", value):
+                store.sadd("faulty", value)
+                if value == "h2.1-1":
+                    threading.Event().wait()
+        with history.read_all("faulty") as found:
+            found.value = store.smembers("faulty")
+
+    with cluster.clients(client, hosts="h2", per_host=2, timeout=60) as history:
+        # If a client is killed in the middle of an operation, expect it to restart
+        poll(lambda: started("h2.1") == 2)
+        cluster.kill(process="client")
+        wait_for_progress("h2.1")
+        # Expect a lasting fault to stop only its target, and only during its block
+        for fault in (cluster.pause, cluster.kill):
+            with fault(host="h2", process="client-2", for_="5m"):
+                before = started("h2.2")
+                wait_for_progress("h2.1")
+                assert started("h2.2") == before
+            wait_for_progress("h2.2")
+        with pytest.raises(faultline.Error, match="No client is running on h1"):
+            cluster.pause(host=["h1", "h2"], process="client")
+        with pytest.raises(faultline.Error, match="cannot target a client"):
+            cluster.stop(process="client")
+        # If faults are still active at the end, expect both final reads to happen anyway
+        cluster.pause(process="client-1", for_="5m")
+        cluster.kill(process="client-2", for_="5m")
+    assert (verdict := history.judge()), verdict
+    assert sum(one.kind == "read_all" for one in operations(history)) == 2
+    added = [one for one in operations(history) if one.kind == "add"]
+    assert len({one.value for one in added}) == len(added)
+    (interrupted,) = (one for one in added if one.value == "h2.1-1")
+    assert (interrupted.result, interrupted.error) == ("unknown", "the client was killed")
+    for text in ("client-1 killed by SIGKILL", "client-2 stopped by SIGSTOP"):
+        assert text in str(verdict)
+        assert text in (history.run / "timeline.html").read_text()
+
+
+def test_a_client_can_pause_itself(cluster):
+    def client(history, host):
+        threading.Thread(target=threading.Event().wait, daemon=True).start()
+        for value in history.values():
+            with history.write("pid", os.getpid()):
+                if value == "h1-1":
+                    history.pause(300)
+
+    with cluster.clients(client, hosts="h1") as history:
+        # Expect every thread to stop, with the operation still in progress
+        poll(lambda: set(thread_states(operations(history)[0].value)) == {"T"})
+        assert [one.result for one in operations(history)] == ["ok", "unknown"]
+        assert cluster.resume(process="client")["healed"]
+        poll(lambda: len(operations(history)) > 2)
+    (pause,) = history.judge().evidence.faults
+    assert pause.text == "h1 client-1 stopped by SIGSTOP"
+
+
+def test_a_block_raises_if_someone_else_ends_its_fault(cluster):
+    stranger = copy.copy(cluster)
+    for fault, end in (
+        (lambda: cluster.partition(isolate="h2", unmeasured=True, for_="5m"), "heal"),
+        (lambda: cluster.pause(for_="5m"), "kill"),
+    ):
+        with pytest.raises(faultline.Error, match="Someone else healed it"), fault():
+            stranger.run(end)
+        cluster.wait_ready()
+        # A test may end its own fault early
+        with fault():
+            cluster.run(end)
+    cluster.wait_ready()

@@ -13,6 +13,8 @@ from faultline.faults.answers import Begun, Ended, Hit, KeptDown, Killed
 from faultline.faults.injection import LastingInjection, begin, end, inject_once
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.options import FaultCall
+from faultline.faults.targets import Target
+from provision.agent.faults.clients import KillClient
 from provision.agent.faults.process import Kill, Stop
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts
@@ -22,7 +24,7 @@ from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
 KILLED = "killed by SIGKILL"
-KILL = Kind("kill", "kills", loses_data=True, drawn_as="kill")
+KILL = Kind("kill", "kills", loses_data=True, targets_clients=True, drawn_as="kill")
 KILL_WORKER = KILL.short("kill-worker", "worker", drawn_as="kill-worker")
 KILL_DRIVER = KILL.short("kill-driver", "driver", drawn_as="kill-driver")
 KILL_REDIS = KILL.short("kill-redis", "redis", ends="kill-redis --off", drawn_as="kill-redis")
@@ -55,13 +57,19 @@ def kill(
         return begin(request, KILL_REDIS, lambda _: plan)
     if request.for_ is not None:
         return _keep_down(request)
-    return inject_once(request, KILL, lambda target: FaultPlan(KILLED, Kill(program=target.name)))
+    return inject_once(request, KILL, _plan)
+
+
+def _plan(target: Target, *, keep_down: bool = False) -> FaultPlan:
+    text, name = f"{KILLED} and kept down" if keep_down else KILLED, target.name
+    if target.is_client:
+        return FaultPlan(text, KillClient(program=name, keep_down=keep_down))
+    return FaultPlan(text, Stop(program=name, kill=True) if keep_down else Kill(program=name))
 
 
 def _keep_down(request: FaultCall) -> Result[KeptDown]:
     with LastingInjection(request, lasting_kill()) as fault:
-        text = f"{KILLED} and kept down"
-        fault.begin({t: FaultPlan(text, Stop(program=t.name, kill=True)) for t in fault.targets})
+        fault.begin({target: _plan(target, keep_down=True) for target in fault.targets})
         result = cast("Result[KeptDown]", fault.finish())
         result.answer["killed"] = [
             Hit(host=target.host.name, target=target.name, pid=pid)

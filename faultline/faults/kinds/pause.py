@@ -6,12 +6,19 @@ from faultline.faults.answers import Begun
 from faultline.faults.injection import begin
 from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.options import FaultCall
+from faultline.faults.targets import Target
+from provision.agent.faults.clients import PauseClient
 from provision.agent.faults.process import Pause
 from provision.reporting.result import Result
 
-PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, drawn_as="pause")
+PAUSE = Kind("pause", "freezes", ends="resume", lasts=True, targets_clients=True, drawn_as="pause")
 PAUSE_WORKER = PAUSE.short("pause-worker", "worker", ends="resume-worker", drawn_as="pause")
 
 
 def pause(request: FaultCall) -> Result[Begun]:
-    return begin(request, PAUSE, lambda on: FaultPlan("stopped by SIGSTOP", Pause(program=on.name)))
+    return begin(request, PAUSE, _plan)
+
+
+def _plan(target: Target) -> FaultPlan:
+    fault = PauseClient if target.is_client else Pause
+    return FaultPlan("stopped by SIGSTOP", fault(program=target.name))

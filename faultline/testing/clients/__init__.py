@@ -1,5 +1,6 @@
 """Implementation of `cluster.clients()`.
 
-process.py runs on the hosts, and the other modules run on the controller. Each client is a separate
-process, so even its thread pools and C libraries are confined to its host's network.
+Each client is a separate process, so even its thread pools and C libraries are confined to its
+host's network. parent.py and process.py run on the hosts, and call back to the test through
+channel.py. In the test's process, start reading at block.py.
 """

@@ -13,14 +13,16 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from faultline.faults.targets import Target
 from faultline.history.recording import clock
 from faultline.testing.clients.process import LEFT_LOOP, Host, Shared
+from provision.agent.faults.clients import MARKER
 from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
 
 START = (
     f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
-    " from faultline.testing.clients.process import main; main()"
+    " from faultline.testing.clients.parent import main; main()"
 )
 #: The final stage, which a client reaches by exiting.
 ENDED = LEFT_LOOP + 1
@@ -43,27 +45,31 @@ class Client:
         self._process: subprocess.Popen[bytes] | None = None
         self._stage, self._was_ended = 0, False
 
-    def start(self, enter: Sequence[str], host: Host, shared: Shared) -> None:
+    def start(self, enter: Sequence[str], target: Target, shared: Shared) -> None:
+        """Start the client as the process ``target``, using the command prefix ``enter``."""
+        addresses = {one.name: one.address for one in target.inventory.hosts}
+        host = Host(target.host.name, target.host.address, addresses)
         request = pickle.dumps((self.name, host, self._theirs.fileno(), shared))
         with self._theirs, unnamed_file(request) as source, self._log.open("ab") as log:
             self._process = subprocess.Popen(
-                [*enter, sys.executable, "-Puc", START],
+                [*enter, sys.executable, "-Puc", START, MARKER, target.folder, target.name],
                 # Proxies cannot be reached from a host's network, and cannot reach the hosts.
                 env={k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")},
                 stdin=source,
                 stdout=log,
                 stderr=log,
-                pass_fds=[shared.journal, self._theirs.fileno()],
+                pass_fds=[
+                    shared.journal,
+                    shared.channel,
+                    *shared.stages.values(),
+                    self._theirs.fileno(),
+                ],
                 start_new_session=True,
             )
 
-    def next_stage(self) -> None:
-        with suppress(OSError):  # the client has already exited
-            self._control.send(b".", socket.MSG_NOSIGNAL)
-
     def stage(self) -> int:
         with suppress(OSError):
-            self._stage += len(self._control.recv(ENDED))
+            self._stage = max([self._stage, *self._control.recv(4096)])
         return ENDED if self._code() is not None else self._stage
 
     def _code(self) -> int | None:

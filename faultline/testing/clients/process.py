@@ -1,17 +1,17 @@
-"""The client process that handle.py starts on a host for `cluster.clients()`.
+"""The process that runs a client function on a host.
 
-The client and the controller synchronize over a socket. Each side sends one byte whenever it
-reaches a new stage. The client's stages are AT_LOOP, ONE_ROUND and LEFT_LOOP. The controller's
-stages are GO, STOP and ALL_LEFT.
+The client reports each stage that it reaches (AT_LOOP, ONE_ROUND and LEFT_LOOP) over a socket. The
+controller announces each of its stages (GO, STOP and ALL_LEFT) by writing to a separate pipe.
+Clients never drain these pipes, so a restarted client finds out which stages it has missed.
 """
 
 from __future__ import annotations
 
 import faulthandler
 import inspect
-import itertools
 import os
 import pickle
+import select
 import signal
 import socket
 import sys
@@ -20,14 +20,18 @@ import time
 import traceback
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from importlib.machinery import ModuleSpec
-from importlib.util import spec_from_file_location
+from functools import partial
+from typing import NoReturn
 
 from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer
+from faultline.testing.clients.channel import call
+from faultline.testing.clients.state import importer
 
 AT_LOOP, ONE_ROUND, LEFT_LOOP = 1, 2, 3
 GO, STOP, ALL_LEFT = 1, 2, 3
+#: The error recorded for an operation that was in progress when its client was killed.
+KILLED = "the client was killed"
 
 
 @dataclass(frozen=True)
@@ -49,6 +53,8 @@ class Shared:
     - ``work``: the client function and the `no_answer` exception types, pickled together.
     - ``path``: the controller's `sys.path`.
     - ``modules``: the file path of each module that the controller has imported.
+    - ``copied``: the modules whose values are copied from the controller.
+    - ``journal``, ``channel`` and ``stages``: inherited file descriptors.
     """
 
     work: bytes
@@ -58,16 +64,21 @@ class Shared:
     folder: str
     path: list[str]
     modules: dict[str, str | None]
+    copied: set[str]
+    channel: int
+    stages: dict[int, int]
 
 
 class ClientHistory(History):
     """The history object that is passed to a client function."""
 
-    def __init__(self, name: str, control: int, shared: Shared, no_answer: NoAnswer) -> None:
+    def __init__(
+        self, name: str, control: int, shared: Shared, no_answer: NoAnswer, counter: memoryview
+    ) -> None:
         super().__init__(no_answer=no_answer)
         self._journal, self._zero = Journal(shared.journal), shared.zero
-        self._name = name
-        self._pause, self._values = 1 / shared.rate, itertools.count()
+        self._name, self._shared = name, shared
+        self._counter, self._counter_lock = counter, threading.Lock()
         self._control = socket.socket(fileno=control)
         self._control.setblocking(True)
         self._sent = 0
@@ -85,17 +96,28 @@ class ClientHistory(History):
         try:
             due = 0.0
             while not self._stages[STOP].wait(due - time.monotonic()):
-                due = time.monotonic() + self._pause  # do not try to catch up after a stall
-                yield f"{self._name}-{next(self._values)}"
+                due = time.monotonic() + 1 / self._shared.rate  # do not catch up after a stall
+                with self._counter_lock:
+                    number = self._counter[0]
+                    self._counter[0] += 1
+                yield f"{self._name}-{number}"
                 self._reached(ONE_ROUND)
         finally:
             self._reached(LEFT_LOOP)
         self._stages[ALL_LEFT].wait()
 
+    def pause(self, seconds: float) -> None:
+        """Pause this client at this exact point, as a long garbage collection would.
+
+        Unlike `time.sleep`, this also stops the client's other threads and child processes, such as
+        a thread that renews a lease. The pause is recorded as a fault.
+        """
+        call(self._shared.channel, "pause", self._name, seconds)
+
     def _reached(self, stage: int) -> None:
         if stage > self._sent:
-            more, self._sent = stage - self._sent, stage
-            self._control.sendall(b"." * more)
+            self._sent = stage
+            self._control.sendall(bytes([stage]))
 
     def _listen(self) -> None:
         """Listen for the controller's start and stop messages.
@@ -103,45 +125,33 @@ class ClientHistory(History):
         When the controller disconnects, kill this client's process group.
         """
         try:
-            for stage in self._stages.values():
-                if self._control.recv(1):
-                    stage.set()
+            for stage, pipe in self._shared.stages.items():
+                poller = select.poll()
+                poller.register(pipe, select.POLLIN)
+                if poller.poll()[0][1] & select.POLLHUP:
+                    return
+                self._stages[stage].set()
             self._control.recv(1)
         finally:
             os.killpg(0, signal.SIGKILL)
 
 
-class _ControllerModuleFinder:
-    """Finds modules outside `sys.path`, such as tests loaded with `--import-mode=importlib`."""
+def run(name: str, host: Host, control: int, shared: Shared, counter: memoryview) -> NoReturn:
+    """Run a client and exit. If it fails, print the traceback and exit with code 1.
 
-    def __init__(self, files: Mapping[str, str | None]) -> None:
-        self._files = files
-
-    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
-        if name not in self._files:
-            return None
-        if file := self._files[name]:
-            return spec_from_file_location(name, file)
-        return ModuleSpec(name, None, is_package=True)
-
-
-def main() -> None:
-    """Read a client's settings from stdin and run the client.
-
-    If it fails, print the traceback and exit with code 1.
+    ``counter`` holds the number of values that the client has used so far.
     """
     faulthandler.enable()
     # The whole process group gets this signal, which does nothing by default.
     faulthandler.register(signal.SIGURG, all_threads=False)
     os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGURG))
-    name, host, control, shared = pickle.load(sys.stdin.buffer)  # noqa: S301 - trusted input
     code = 1
     try:
         os.chdir(shared.folder)
         sys.path[:] = shared.path
-        sys.meta_path.append(_ControllerModuleFinder(shared.modules))
+        importer.install(shared.modules, shared.copied, partial(call, shared.channel, "snapshot"))
         function, no_answer = pickle.loads(shared.work)  # noqa: S301
-        result = function(ClientHistory(name, control, shared, no_answer), host)
+        result = function(ClientHistory(name, control, shared, no_answer, counter), host)
         if inspect.iscoroutine(result):
             import asyncio  # noqa: PLC0415 - slow
 

@@ -27,6 +27,8 @@ def kept_down_by(record: Record) -> str:
     """
     if record.fault == "power-cut":
         return ALL_PROGRAMS
+    if record.effect["action"] == "KillClient":  # supervisord does not manage clients
+        return ""
     return record.target if record.fault in ("stop", "stop-redis", "kill") else ""
 
 

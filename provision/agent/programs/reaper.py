@@ -60,7 +60,7 @@ class Reaper:
             self._report_exit()
         self._kill()
         self._mark.unlink(missing_ok=True)
-        _exit_with(self._code or 0)
+        exit_with(self._code or 0)
 
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
@@ -81,8 +81,7 @@ class Reaper:
             groups.enter(self._group, os.getpid())
 
     def _start(self, command: list[str]) -> None:
-        one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
-        if ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, one, zero, zero, zero) != 0:
+        if not adopt_orphans():
             self._say(
                 "this kernel does not support subreapers, so faults will miss orphaned processes"
             )
@@ -169,6 +168,12 @@ class Reaper:
             os.write(2, f"faultline: {self._name}: {text}\n".encode())
 
 
+def adopt_orphans() -> bool:
+    """Make this process a child subreaper. Return False if the kernel does not support that."""
+    one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
+    return not ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, one, zero, zero, zero)
+
+
 def _signal_name(number: int) -> str:
     try:
         return signal.Signals(number).name
@@ -176,7 +181,7 @@ def _signal_name(number: int) -> str:
         return f"signal {number}"
 
 
-def _exit_with(code: int) -> NoReturn:
+def exit_with(code: int) -> NoReturn:
     """Exit with the given status. If it is negative, die from the corresponding signal instead."""
     if code < 0:
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
