@@ -58,12 +58,29 @@ def test_an_example(example: str, said: str, tmp_path: Path) -> None:
     assert list(tmp_path.glob("runs/test_*/timeline.png"))
 
 
+@pytest.mark.parametrize(
+    ("example", "unsafe", "finding"),
+    [
+        ("counter", "test_merging_totals", "total ended at "),
+        ("lock", "test_no_update_is_lost[unfenced]", "list lost "),
+        ("queue", "test_no_job_is_lost[default]", "jobs lost "),
+    ],
+)
+def test_only_the_unsafe_variant_fails(example, unsafe, finding, tmp_path):
+    require_root()
+    printed = run_example(example, tmp_path)
+    assert f"FAILED test_{example}.py::{unsafe}" in printed, printed
+    assert f"\ninvalid: {finding}" in printed, printed
+    assert "= 1 failed, 1 passed" in printed, printed
+
+
 def test_only_a_power_cut_finds_a_missing_fsync(tmp_path: Path) -> None:
     require_disks()
     printed = run_example("fsync", tmp_path)
     assert "FAILED test_fsync.py::test_power_cut_without_fsync" in printed, printed
     assert "= 1 failed, 2 passed" in printed, printed
     assert re.search(r"\ninvalid: s lost .*\n.* s  h1  add s 'h1-\d+'\n", printed), printed
+    assert "bytes of 'programs/store/log'" in printed.partition("faults during the test")[2]
     (timeline,) = tmp_path.glob("runs/test_power_cut_without_fsync-*/timeline.html")
     assert "without power" in timeline.read_text()
 
