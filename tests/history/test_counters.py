@@ -34,7 +34,7 @@ START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
 @pytest.mark.parametrize(
     ("steps", "verdict", "reason"),
     [
-        ([*START, get(-1), get(15), get(14), get(14, by="b")], "valid", ""),
+        ([*START, get(-1), get(15), get(14), get(14, by="b")], "valid", "between 4 and 14"),
         ([*START, get(3)], "invalid", "ended at 3, but the sum of 2 acknowledged increments is 4"),
         ([*START, get(104)], "invalid", "only allow 4 to 14"),
         ([*START, get(9)], "invalid", "difference of 5"),

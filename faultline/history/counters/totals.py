@@ -51,6 +51,12 @@ def check_counter(
     if not unanswered.is_exact:
         reason = f"{name} has too many possible totals to list, so only its bounds were checked"
         yield Verdict(VALID, reason)
+    if finals and not wrong and unanswered.low < unanswered.high:  # a wide range can hide losses
+        yield Verdict(
+            VALID,
+            f"unanswered increments allow {name} to end between {total + unanswered.low:,} and"
+            f" {total + unanswered.high:,}",
+        )
 
 
 def is_increment_seen(operations: Sequence[Operation]) -> bool:
