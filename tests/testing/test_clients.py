@@ -148,7 +148,7 @@ def test_a_client_whose_one_operation_has_no_answer(cluster: faultline.Cluster) 
     assert history.run
     kept = json.loads((history.run / "verdict.json").read_text())
     assert (
-        kept["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError: "
+        kept["reason"] == history.judge().reason == "client h2 never got a response: TimeoutError"
     )
 
 
