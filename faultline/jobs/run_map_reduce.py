@@ -70,9 +70,9 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     # Set PYTHONPATH, because fab may be running from a subdirectory of an uninstalled checkout.
     paths = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(PACKAGES))))
     done = subprocess.run(
-        [sys.executable, "-m", "wc.mapreduce", *words],
+        [sys.executable, "-P", "-m", "wc.mapreduce", *words],
         input=stdin,
-        env={**os.environ, "PYTHONPATH": paths},
+        env={**os.environ, "PYTHONPATH": paths, "PYTHONHASHSEED": "0"},
         stdout=None if listener.is_person else subprocess.PIPE,
         stderr=None if listener.out else subprocess.PIPE,
         text=True,

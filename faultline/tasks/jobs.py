@@ -126,7 +126,7 @@ class StreamOptions(TypedDict, total=False):
 
 class TaskOptions(TypedDict, total=False):
     reader: Annotated[
-        Text, "Record type: lines, numbered-lines, file or chunk (default: set by the app)."
+        Text, "Record type: lines, numbered-lines, file, chunk or fields (default: set by the app)."
     ]
     maps: Annotated[
         Number,

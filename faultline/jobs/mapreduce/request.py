@@ -27,7 +27,7 @@ from wc.core.files.user_paths import absolute
 from wc.jobs.spec import NAME
 from wc.jobs.tasks import Tasks
 
-READER = one_of("lines", "numbered-lines", "file", "chunk")
+READER = one_of("lines", "numbered-lines", "file", "chunk", "fields")
 SECONDS = duration(0.1)
 #: The default task timeout, in seconds.
 TASK_SECONDS = 600.0
