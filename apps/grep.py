@@ -4,6 +4,7 @@ import re
 
 reader = "numbered-lines"
 arguments = {"pattern": ""}
+escape = False  # Write each line exactly as it was read.
 
 
 def map(place, line):

@@ -6,6 +6,7 @@ A file is on the left side of the join if its name contains the `left` string.
 import os
 
 arguments = {"left": "left"}
+escape = False  # Write the fields exactly as they were read.
 
 
 def map(place, line):

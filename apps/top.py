@@ -3,6 +3,7 @@
 import heapq
 
 arguments = {"count": "10"}
+escape = False  # Write each word exactly as it was read.
 
 
 def map(place, line):

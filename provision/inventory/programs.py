@@ -9,6 +9,7 @@ from typing import Any
 
 from provision.inventory import command_lines, fields
 from provision.inventory.schema import NAME, NAME_ALLOWED
+from wc.core.requirements import REQUIREMENT
 
 #: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
 BY_HOST = {
@@ -21,19 +22,13 @@ BY_HOST = {
     ),
 }
 OTHERS, RUN = "others", "run:"
-#: Allow only a name, extras and versions, so that pip never sees an option, file or URL.
-_NAME, _VERSION = r"[A-Za-z0-9]([\w.-]*[A-Za-z0-9])?", r" *([=!~<>]=|[<>]) *\d[\w.!+*]* *"
-PACKAGE = (
-    rf"(?a)(?!.*\.(whl|zip|tar|gz|tgz|bz2|xz)\b){_NAME}(\[{_NAME}(, ?{_NAME})*\])?"
-    rf"({_VERSION}(,{_VERSION})*)?"
-)
 TABLE = {
     "name": fields.text(NAME, NAME_ALLOWED),
     **{key: fields.or_table(field) for key, field in BY_HOST.items()},
     "hosts": fields.texts("a list of host names", default=()),  # default: all hosts
     "files": fields.texts("a list of paths relative to the inventory file", default=()),
     "environment": fields.variables(),
-    "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), PACKAGE),
+    "pip": fields.texts('a list of packages, such as ["requests", "redis>=5"]', (), REQUIREMENT),
 }
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
 WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?workers?(-.*)?")

@@ -1,4 +1,4 @@
-"""Load and run MapReduce apps (Dean and Ghemawat, 2004).
+"""Call the functions of a MapReduce app (Dean and Ghemawat, 2004).
 
 An app is a Python file that defines these functions:
 
@@ -14,41 +14,64 @@ they can run on any machine and more than once.
 """
 
 from __future__ import annotations
-import __future__
 
-import ast
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from wc.core.files.printable import printable
-from wc.mapreduce import imports
-from wc.mapreduce.encoding import NotEncodable, encode
-from wc.mapreduce.readers import READERS, place
+from wc.mapreduce.encoding import NotEncodable, encode_typed
+from wc.mapreduce.errors import AppError
+from wc.mapreduce.readers import place
 
-DEFAULT_READER = "lines"
+Function = Callable[[Any, Any], Iterable[Any]]
 #: Types that can always be encoded (apart from integers larger than 255 bytes).
 PLAIN = frozenset((str, bytes, int, float))
-FUNCTIONS = ("map", "reduce", "combine")
 #: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.
 FAILURES = (Exception, SystemExit)
 
 
-class AppError(Exception):
-    """An app failed to load or run. The message includes the file, line number and input."""
+@dataclass(frozen=True)
+class Locations:
+    """Describes places in an app's code for error messages.
+
+    ``app`` is the path of the user's file. ``file`` and ``modules`` are the paths of the app and
+    its modules on this machine, which may be copies.
+    """
+
+    app: str
+    file: str
+    modules: Sequence[Path]
+
+    def of(self, error: BaseException) -> str:
+        """Return the last line of the user's code that an exception passed through."""
+        frames = traceback.extract_tb(error.__traceback__)
+        places = [(frame.filename, frame.lineno) for frame in frames]
+        if isinstance(error, SyntaxError):
+            places.append((error.filename or "", error.lineno))
+        for file, line in reversed(places):
+            if file == self.app or any(map(Path(file).is_relative_to, self.modules)):
+                return self.format(file, line)
+        return self.format(self.app, getattr(error, "lineno", None))
+
+    def format(self, file: str, line: int | str | None) -> str:
+        """Format a file and line number, naming the original file rather than its copy."""
+        if Path(file).is_relative_to(copy := Path(self.file).parent):
+            file = str(Path(self.app).parent / Path(file).relative_to(copy))
+        return f"{printable(file)}, line {line}" if line else printable(file)
 
 
 @dataclass(frozen=True)
 class App:
     """A loaded app. ``functions`` contains "map", "reduce" and optionally "combine"."""
 
-    path: str
+    locations: Locations
     reader: str
-    functions: Mapping[str, Callable[[Any, Any], Iterable[Any]]]
+    functions: Mapping[str, Function]
+    escapes: bool
 
     @property
     def combines(self) -> bool:
@@ -80,8 +103,10 @@ class App:
                 if type(value) not in PLAIN and not (
                     type(value) is tuple and PLAIN.issuperset(map(type, value))
                 ):
-                    encode(value)  # raises NotEncodable
+                    encode_typed(value)  # raises NotEncodable
                 yield value
+        except AppError:
+            raise
         except FAILURES as error:
             raise self.failure(function, error, f"key {key!r}") from error
 
@@ -94,78 +119,20 @@ class App:
 
         ``argument`` describes the input that the function failed on.
         """
-        text = str(error) if isinstance(error, NotEncodable) else _describe(error)
-        where = printable(self.path)
-        if line := _line(error, self.path):
-            where += f", line {line}"
-        return AppError(f"{where}: {function}() failed on {argument}. {text}")
+        text = str(error) if isinstance(error, NotEncodable) else describe(error)
+        return AppError(f"{self.locations.of(error)}: {function}() failed on {argument}. {text}")
 
 
-def load(path: str, source: str, arguments: Mapping[str, str], reader: str = "") -> App:
-    """Load an app by executing its source, with ``arguments`` overriding its defaults.
-
-    Raises AppError if the app or its arguments are invalid.
-    """
-    file = printable(path)
-    try:
-        module = _run(path, source)
-    except FAILURES as error:
-        line = getattr(error, "lineno", None) or _line(error, path)
-        raise AppError(f"{file}, line {line}: {_describe(error)}") from error
-    defaults: dict[str, str] = getattr(module, "arguments", {})
-    if unknown := sorted(arguments.keys() - defaults.keys()):
-        hint = f"Valid arguments: {', '.join(sorted(defaults))}."
-        if not defaults:
-            hint = "The app takes no arguments."
-        raise AppError(f"{file} has no argument named {' or '.join(unknown)}. {hint}")
-    defaults |= arguments  # Update in place, because the app reads this dict.
-    functions = {name: getattr(module, name, None) for name in FUNCTIONS}
-    if missing := [name for name in FUNCTIONS[:2] if not callable(functions[name])]:
-        raise AppError(f"{file} must define a {'() and a '.join(missing)}() function.")
-    reader = reader or getattr(module, "reader", DEFAULT_READER)
-    if reader not in READERS:
-        raise AppError(f"{file}: The reader must be one of {', '.join(READERS)}, got {reader!r}.")
-    return App(path, reader, {name: call for name, call in functions.items() if callable(call)})
-
-
-def _run(path: str, source: str) -> ModuleType:
-    """Execute an app's source and return it as a module.
-
-    Exceptions from the app propagate. Raises ImportError if the app's `map`, `combine` or `reduce`
-    function imports a missing module, so that the problem is reported before any task runs.
-    """
-    # Dataclasses look up their module in sys.modules. The prefix avoids shadowing a real module.
-    module = ModuleType(f"app_{Path(path).stem}")
-    module.__file__ = path
-    sys.modules[module.__name__] = module
-    tree = ast.parse(source, path)
-    try:
-        _execute(tree, path, module)
-    except NameError:  # The name may be in an annotation, so retry without evaluating annotations.
-        _execute(tree, path, module, __future__.annotations.compiler_flag)
-    if error := imports.missing(tree, FUNCTIONS):
-        raise error
-    return module
-
-
-def _execute(tree: ast.Module, path: str, module: ModuleType, flags: int = 0) -> None:
-    code = compile(tree, path, "exec", flags, dont_inherit=True)
-    exec(code, vars(module))  # noqa: S102 - running the user's code is the point
-
-
-def _describe(error: BaseException) -> str:
+def describe(error: BaseException) -> str:
+    """Format an app's exception, adding a remedy for the common mistakes."""
     text = ": ".join(filter(None, (type(error).__name__, str(error))))
     if isinstance(error, SystemExit):
         return f"{text.rstrip('.')}. An app must not exit. To skip a record, return from map()."
     if isinstance(error, ModuleNotFoundError):
         return (
-            f"{text} in {sys.executable}. An app must be a single file, so if this is your own "
-            "module, copy its code into the app."
+            f"{text} in {sys.executable}. Declare your own modules in the app with "
+            "`files = [...]`, and packages with `pip = [...]`."
         )
+    if isinstance(error, FileNotFoundError | PermissionError):
+        return f"{text}. If the file belongs to the app, declare it with `files = [...]`."
     return text
-
-
-def _line(error: BaseException, path: str) -> int | None:
-    """Return the line number in the app where the exception was raised, if known."""
-    frames = traceback.extract_tb(error.__traceback__)
-    return next((frame.lineno for frame in reversed(frames) if frame.filename == path), None)

@@ -2,19 +2,26 @@
 
 Encoded values sort in the same order as the originals, so they can be sorted, merged and compared
 without decoding, with the same result on every engine. Types sort in the order bytes, str, tuple,
-int, float. Strings are compared by code point, tuples element by element, and numbers by value.
+number. Strings are compared by code point, tuples element by element, and numbers by value.
 
-The format is a subset of FoundationDB's tuple encoding (`design/tuple.md` in its repository).
+The *typed* form is a subset of FoundationDB's tuple encoding (`design/tuple.md` in its repository),
+which sorts all ints before all floats. The *comparable* form only differs for floats: it stores 4.0
+as the int 4, and 4.5 as the int 4 followed by FRACTION and the typed float.
 """
 
 from __future__ import annotations
 
+import math
 import struct
 from functools import lru_cache
 from numbers import Integral
 from typing import Any
 
 BYTES, STR, TUPLE, ZERO, FLOAT = 0x01, 0x02, 0x05, 0x14, 0x21
+#: Markers in the comparable form. LOWEST precedes negative infinity, and sorts before all ints.
+#: FRACTION sorts after anything else that can follow an int.
+LOWEST, FRACTION = b"\x0a", b"\xfe"
+_INVERSE = bytes(reversed(range(256)))
 #: For integers up to this many bytes, the type byte encodes the length. Longer integers have a
 #: separate length byte.
 SHORT = 8
@@ -30,7 +37,38 @@ class NotEncodable(TypeError):
 
 
 def encode(value: Any) -> bytes:
-    """Encode a key or value. Raises NotEncodable if it is not supported."""
+    """Encode a value. Raises NotEncodable if it is not supported."""
+    typed = encode_typed(value)
+    return b"".join(comparable(value, typed)) if FLOAT in typed else typed
+
+
+def comparable(value: Any, typed: bytes) -> tuple[bytes, bytes]:
+    """Return a value's comparable form, and its ``typed`` form if that is needed to restore it.
+
+    The second item is empty unless the value contains a float that equals an int.
+    """
+    whole: list[float] = []
+    return _comparable(value, whole), typed if whole else b""
+
+
+def _comparable(value: Any, whole: list[float]) -> bytes:
+    """Build the comparable form, adding the floats that it turns into ints to ``whole``."""
+    if isinstance(value, tuple):
+        return b"\x05%b\0" % b"".join([_comparable(item, whole) for item in value])
+    if not isinstance(value, float):
+        return encode_typed(value)
+    if value.is_integer():
+        whole.append(value)
+        return encode_typed(int(value))
+    if math.isfinite(value):
+        return encode_typed(math.floor(value)) + FRACTION + encode_typed(value)
+    if math.isnan(value):
+        return encode_typed(math.nan)  # All NaNs are one key, which sorts last.
+    return (LOWEST if value < 0 else b"") + encode_typed(value)
+
+
+def encode_typed(value: Any) -> bytes:
+    """Return a key's or value's typed form. Raises NotEncodable if it is not supported."""
     kind: type = type(value)
     if kind is str:
         return b"\x02%b\0" % value.encode("utf-8", "surrogatepass").replace(b"\0", b"\0\xff")
@@ -39,12 +77,12 @@ def encode(value: Any) -> bytes:
     if kind is bytes:
         return b"\x01%b\0" % value.replace(b"\0", b"\0\xff")
     if kind is tuple:
-        return b"\x05" + b"".join(map(encode, value)) + b"\0"
+        return b"\x05" + b"".join(map(encode_typed, value)) + b"\0"
     if kind is float:
         raw = struct.pack(">d", value)
         # Flip every bit if the number is negative. Otherwise, flip only the sign bit.
         return b"\x21" + (_inverted(raw) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:])
-    return encode(plain(value))
+    return encode_typed(plain(value))
 
 
 def plain(value: Any) -> Any:
@@ -72,7 +110,7 @@ def require_encodable(value: Any) -> None:
     if kind is int and value.bit_length() <= 8 * LARGEST:
         return
     if kind is not str and kind is not bytes:
-        encode(value)
+        encode_typed(value)
 
 
 def _integer(value: int) -> bytes:
@@ -91,14 +129,15 @@ _SMALL = [_integer(value) for value in range(4096)]
 
 
 def _inverted(raw: bytes) -> bytes:
-    return bytes(byte ^ 0xFF for byte in raw)
+    return raw.translate(_INVERSE)
 
 
 def decode(data: bytes) -> Any:
-    """Decode bytes produced by ``encode``."""
+    """Decode a key or value in any of the forms."""
     if data[0] == STR and data.index(b"\0") == len(data) - 1:
         return data[1:-1].decode("utf-8", "surrogatepass")
-    return _decode(data, 0)[0]
+    value, end = _decode(data, 0)
+    return value if end == len(data) else _decode(data, end)[0]
 
 
 _recent = lru_cache(4096)(decode)
@@ -128,9 +167,13 @@ def _decode(data: bytes, position: int) -> tuple[Any, int]:
         raw = data[position : position + 8]
         raw = bytes([raw[0] & 0x7F]) + raw[1:] if raw[0] & 0x80 else _inverted(raw)
         return struct.unpack(">d", raw)[0], position + 8
+    if kind == LOWEST[0]:
+        return _decode(data, position)
     size, negative = abs(kind - ZERO), kind < ZERO
     if size > SHORT:
         size, position = data[position] ^ (0xFF if negative else 0), position + 1
+    if data.startswith(FRACTION, position + size):
+        return _decode(data, position + size + 1)
     raw = data[position : position + size]
     return -int.from_bytes(_inverted(raw), "big") if negative else int.from_bytes(raw, "big"), (
         position + size

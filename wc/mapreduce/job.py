@@ -13,27 +13,35 @@ place. Later attempts compare their output with that file, which detects nondete
 from __future__ import annotations
 
 import filecmp
+import os
 import secrets
 import shutil
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import groupby
+from itertools import chain, groupby, islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from wc.core.files import atomic_file, json_lines
-from wc.jobs.manifests.splits import Split
+from wc.core.messages import sentence
+from wc.inputs import storage
+from wc.jobs.manifests.splits import SharedSplit, Split
+from wc.jobs.workspace import Workspace
 from wc.mapreduce import runs
-from wc.mapreduce.app import FAILURES, App, load
+from wc.mapreduce.app import FAILURES, App
 from wc.mapreduce.encoding import decode, decode_cached, require_encodable
-from wc.mapreduce.map_output import MAX_BYTES, MapOutput, integer
-from wc.mapreduce.output import PART, line
+from wc.mapreduce.errors import AppError
+from wc.mapreduce.loading.loader import load
+from wc.mapreduce.loading.source import AppSource
+from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
+from wc.mapreduce.output import PART
 from wc.mapreduce.readers import records
+from wc.mapreduce.rows import line, raw_line
 from wc.mapreduce.runs import DamagedRun
 
 #: A task's named counters, such as "records". They are summed across tasks.
@@ -42,6 +50,9 @@ Counters = Counter[str]
 SKIPPED_PREFIX = "left out: "
 #: How many map tasks a reduce task may rerun to replace missing or corrupt files.
 MAX_RERUNS = 1000
+#: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
+#: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
+VERSION = 2
 
 
 @dataclass(frozen=True)
@@ -62,10 +73,14 @@ class MapReduceJob:
     reduces: int
     folder: Path
     most_bad: int = 0
+    workspace: Workspace = field(default_factory=Workspace)
+    version: int = VERSION
 
     @cached_property
     def app(self) -> App:
-        return load(self.app_path, self.source, self.arguments, self.reader)
+        """The app. Loading it changes this process's working directory and imports."""
+        source, is_old = AppSource(self.app_path, self.source), self.version == 1
+        return load(source, self.workspace, self.arguments, self.reader, late_arguments=is_old)
 
     def __getstate__(self) -> dict[str, object]:
         """Exclude the loaded app when pickling. Each process loads its own copy."""
@@ -83,6 +98,25 @@ class MapReduceJob:
         for folder in (self.folder, self.folder.parent):
             atomic_file.sync_folder(folder)
 
+    def sees_folder(self) -> bool:
+        """Return True if this machine can write to the job's working directory."""
+        return os.access(self.output, os.W_OK)
+
+    def problem(self) -> str:
+        """Explain why this machine cannot load the app or find the input, or return ""."""
+        try:
+            _ = self.app
+            for split in islice(self.splits.values(), 1):
+                storage.status(split.files[0][0] if isinstance(split, SharedSplit) else split.path)
+        except AppError as error:
+            return str(error)
+        except OSError as error:
+            return (
+                f"Cannot read the input: {sentence(error)} Put it on a shared file system or in an "
+                "object store that every worker can access."
+            )
+        return ""
+
     def map(
         self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
     ) -> Counters:
@@ -95,12 +129,14 @@ class MapReduceJob:
         counted: Counters = Counter()
         app, number = self.app, 0
         with self._task(name, self.folder / name, again=again) as (file, scratch):
-            made = MapOutput(app, self.reduces, scratch)
+            made = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
             inputs = records(self.splits[name], app.reader, on_file)
             for number, (key, value) in enumerate(inputs, 1):  # noqa: B007
                 try:
                     pairs = app.map(key, value)
                     made.add(_checked(pairs, app) if self.most_bad else pairs)
+                except AppError:  # The app is at fault, so the record must not be skipped.
+                    raise
                 except FAILURES as error:
                     failure = app.map_failure(error, key)
                     if counted.total() >= self.most_bad:
@@ -132,12 +168,15 @@ class MapReduceJob:
 
     def _reduce(self, number: int) -> Counters:
         name, lines = PART.format(number), 0
+        format_line = line if self.app.escapes and self.version > 1 else raw_line
         with self._task(name, self.output / name) as (file, scratch):
             made = [runs.read(self.folder / task, number) for task in self.splits]
-            for encoded, pairs in groupby(runs.merge(made, scratch), key=itemgetter(0)):
-                key = decode(encoded)
-                for value in self.app.reduce(key, map(decode_cached, map(itemgetter(1), pairs))):
-                    file.write(line(key, value))
+            for key, values in groups(runs.merge(made, scratch)):
+                for value in self.app.reduce(key, values):
+                    try:
+                        file.write(format_line(key, value))
+                    except ValueError as error:  # a lone surrogate, or an int with too many digits
+                        raise self.app.failure("reduce", error, f"key {key!r}") from error
                     lines += 1
         return +Counter(lines=lines)
 
@@ -185,12 +224,24 @@ class MapReduceJob:
         return {}
 
 
+def groups(pairs: Iterable[runs.Pair]) -> Iterator[tuple[Any, Iterator[Any]]]:
+    """Decode sorted pairs, and yield each key with an iterator over its values."""
+    for encoded, group in groupby(pairs, key=itemgetter(0)):
+        key = decode(encoded)
+        values: Iterator[bytes] = map(itemgetter(1), group)
+        if type(key) is not str:
+            while (first := next(values)).startswith(TYPED_KEY):
+                key = decode(first.removeprefix(TYPED_KEY))
+            values = chain((first,), values)
+        yield key, map(decode_cached, values)
+
+
 def _checked(pairs: Iterable[Any], app: App) -> list[tuple[Any, Any]]:
     """Validate all the (key, value) pairs produced for a record before any of them are used.
 
     This ensures that a skipped record leaves no partial output.
     """
-    checked = [(key, value) for key, value in pairs]
+    checked = [(key, value) for key, value in map(require_pair, pairs)]
     for key, value in checked:
         require_encodable(key)
         require_encodable(integer(value) if app.adds else value)

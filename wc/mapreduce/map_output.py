@@ -16,7 +16,15 @@ from typing import Any, BinaryIO
 
 from wc.mapreduce import runs
 from wc.mapreduce.app import App
-from wc.mapreduce.encoding import NotEncodable, decode, encode, plain
+from wc.mapreduce.encoding import (
+    FLOAT,
+    NotEncodable,
+    comparable,
+    decode,
+    encode,
+    encode_typed,
+    plain,
+)
 from wc.mapreduce.runs import Blocks, Pair
 
 #: The approximate memory limit for buffered pairs, in bytes. It is checked after each record.
@@ -25,6 +33,9 @@ MAX_BYTES = 96 << 20
 ITEM, OBJECT, KEY = 8, 60, 250
 #: A list that contains just one of these types can be sorted without encoding its values.
 ORDERED = ({int}, {str}, {bytes})
+#: The key 4.0 is stored as 4, so that the two are grouped together. To restore the float, the group
+#: starts with an extra value that consists of this prefix and the key's typed form.
+TYPED_KEY = b"\0"
 
 
 def partition_of(key: bytes, reduces: int) -> int:
@@ -35,12 +46,16 @@ def partition_of(key: bytes, reduces: int) -> int:
 class MapOutput:
     """Collects a map task's output pairs, spilling to ``folder`` if they don't fit in memory."""
 
-    def __init__(self, app: App, reduces: int, folder: Path) -> None:
+    def __init__(self, app: App, reduces: int, folder: Path, *, typed: bool = False) -> None:
+        """Set ``typed`` to keep ints and floats apart, as version 1 jobs do."""
+        self._is_typed = typed
+        self._encode = encode_typed if typed else encode
+        self._typed_keys: dict[bytes, bytes] = {}
         self._app = app
         self._reduces = reduces
         self._folder = folder
         self._groups: dict[str | bytes, list[Any]] = {}
-        """Values grouped by key. Non-string keys are encoded so that 1 and 1.0 stay distinct."""
+        """Values grouped by key. Keys other than strings are encoded."""
         self._sums: defaultdict[str | bytes, int] = defaultdict(int)
         """The running total for each key. Replaces ``_groups`` if the app uses `combine = sum`."""
         self.size = 0
@@ -57,8 +72,11 @@ class MapOutput:
             return
         groups, size = self._groups, self.size  # Use locals, because this is the task's hot loop.
         last: Any = pairs  # A sentinel. Consecutive pairs often share the same value object.
-        for key, value in pairs:
+        for pair in pairs:
+            key, value = pair
             if value is not last:
+                if type(pair) is not tuple:
+                    require_pair(pair)
                 last, item = value, value
                 kind = type(value)
                 if kind is int:
@@ -68,9 +86,9 @@ class MapOutput:
                 else:
                     if kind is not tuple and kind is not float:
                         item = plain(value)  # combine gets the same types as reduce
-                    cost = OBJECT + 2 * len(encode(item))
+                    cost = OBJECT + 2 * len(encode_typed(item))
             size += cost
-            name = key if type(key) is str else encode(key)
+            name = key if type(key) is str else self._name(key)
             try:
                 groups[name].append(item)
             except KeyError:
@@ -84,9 +102,22 @@ class MapOutput:
         for key, value in pairs:
             if type(value) is not int:
                 value = integer(value)  # noqa: PLW2901
-            sums[key if type(key) is str else encode(key)] += value
+            sums[key if type(key) is str else self._name(key)] += value
         if new := len(sums) - before:
             self.size += new * (KEY + ITEM) + sum(map(len, islice(reversed(sums), new)))
+
+    def _name(self, key: Any) -> str | bytes:
+        """Return the name to group a key under. Equal keys get the same name."""
+        name = encode_typed(key)
+        if self._is_typed:
+            return name
+        if isinstance(key, str):  # a subclass, such as NumPy's
+            return str.__str__(key)
+        if FLOAT in name:
+            name, typed = comparable(key, name)
+            if typed > self._typed_keys.get(name, b""):
+                self._typed_keys[name] = typed
+        return name
 
     def limit(self) -> None:
         """Combine the buffered pairs, and spill them to disk if they still use too much memory.
@@ -105,22 +136,29 @@ class MapOutput:
                 runs.write(file, self._parts())
             self._groups, self.size = {}, 0
             self._sums.clear()
+            self._typed_keys.clear()
 
     def _combine(self) -> None:
         if not self._app.combines or self._app.adds:
             return
         for name, values in self._groups.items():
-            key = name if isinstance(name, str) else decode(name)
-            values[:] = self._app.combine(key, _in_order(values))
+            key = name if isinstance(name, str) else decode(self._typed_keys.get(name, name))
+            values[:] = self._app.combine(key, self._in_order(values))
         # A key that is left without values must not be combined again.
         self._groups = {name: values for name, values in self._groups.items() if values}
+        self._typed_keys = {n: key for n, key in self._typed_keys.items() if n in self._groups}
+
+    def _in_order(self, values: Sequence[Any]) -> Iterator[Any]:
+        if len(values) == 1:
+            return iter((values[0],))
+        return iter(sorted(values, key=None if set(map(type, values)) in ORDERED else self._encode))
 
     def _parts(self) -> Iterator[Iterable[Pair]]:
         """Yield the sorted pairs for each reduce task in turn."""
         parts: list[list[tuple[bytes, Any]]] = [[] for _ in range(self._reduces)]
         pairs: Mapping[str | bytes, Any] = self._sums if self._app.adds else self._groups
         for name, values in pairs.items():
-            key = encode(name) if isinstance(name, str) else name
+            key = encode_typed(name) if isinstance(name, str) else name
             parts[partition_of(key, self._reduces)].append((key, values))
         for part in parts:
             part.sort(key=itemgetter(0))
@@ -132,11 +170,13 @@ class MapOutput:
         ``part`` contains (key, values) items, or (key, total) items if the app uses `combine =
         sum`.
         """
-        adds = self._app.adds
+        adds, encode, typed_keys = self._app.adds, self._encode, self._typed_keys
         for key, values in part:
+            if typed_keys and key in typed_keys:
+                yield key, TYPED_KEY + typed_keys[key]
             try:
                 if adds:
-                    yield key, encode(values)
+                    yield key, encode_typed(values)
                 elif len(values) == 1:
                     yield key, encode(values[0])
                 else:
@@ -161,22 +201,26 @@ class MapOutput:
         return runs.merge([*spilled, _blocks(iter(part))], self._folder)
 
 
+def require_pair(pair: Any) -> Any:
+    """Return ``pair``. Raises TypeError for values such as "ab", which only unpack like a pair."""
+    if isinstance(pair, str | bytes | dict | set | frozenset):
+        raise TypeError(f"Expected a key and a value, got {pair!r}. Use `yield key, value`.")
+    return pair
+
+
 def integer(value: Any) -> int:
     """Convert a value to an int for `combine = sum`. Raises TypeError if it is not an integer."""
     number = plain(value)
     if type(number) is not int:
-        raise TypeError(f"`combine = sum` requires int values, got {type(value).__name__}.")
+        raise TypeError(
+            f"`combine = sum` requires int values, got {type(value).__name__}. Remove it from "
+            "the app, and add up the values in reduce()."
+        )
     return number
 
 
 def _size_of(value: Any) -> int:
-    return ITEM if type(value) is int else OBJECT + 2 * len(encode(value))
-
-
-def _in_order(values: Sequence[Any]) -> Iterator[Any]:
-    if len(values) == 1:
-        return iter((values[0],))
-    return iter(sorted(values, key=None if set(map(type, values)) in ORDERED else encode))
+    return ITEM if type(value) is int else OBJECT + 2 * len(encode_typed(value))
 
 
 def _blocks(pairs: Iterator[Pair]) -> Blocks:

@@ -9,16 +9,17 @@ mrtmp.F          The complete output as `key: value` lines, sorted by key.
 from __future__ import annotations
 
 import json
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from wc.core.files.links import without_secret
 from wc.jobs.manifests.splits import FileSplit
 from wc.mapreduce import runs
-from wc.mapreduce.encoding import decode
-from wc.mapreduce.job import MapReduceJob
-from wc.mapreduce.output import PART, fields
+from wc.mapreduce.job import MapReduceJob, groups
+from wc.mapreduce.output import PART
 from wc.mapreduce.readers import records
+from wc.mapreduce.rows import fields, parse
 
 
 def write_intermediate(job: MapReduceJob, folder: Path) -> None:
@@ -28,8 +29,9 @@ def write_intermediate(job: MapReduceJob, folder: Path) -> None:
         path.write_text("".join(text for _, text in records(split, "chunk")), "utf-8")
         for number in range(job.reduces):
             with path.with_name(f"{path.name}-{number}").open("w") as file:
-                for block in runs.read(job.folder / name, number):
-                    file.writelines(_json(decode(key), decode(value)) for key, value in block)
+                pairs = chain.from_iterable(runs.read(job.folder / name, number))
+                for key, values in groups(pairs):
+                    file.writelines(_json(key, value) for value in values)
 
 
 def write_results(job: MapReduceJob, folder: Path) -> None:
@@ -37,10 +39,11 @@ def write_results(job: MapReduceJob, folder: Path) -> None:
     rows = []
     for number in range(job.reduces):
         lines = (job.output / PART.format(number)).read_bytes().decode(errors="replace").split("\n")
-        pairs = [line.partition("\t")[::2] for line in lines[:-1]]
+        parsed = (parse(line) if job.app.escapes else line.split("\t") for line in lines[:-1])
+        pairs = [(key, "\t".join(values)) for key, *values in parsed]
         text = "".join(_json(*pair) for pair in pairs)
         (folder / f"{_prefix(job)}-res-{number}").write_text(text)
-        rows += pairs
+        rows += [line.partition("\t")[::2] for line in lines[:-1]]
     text = "".join(f"{key}: {value}\n" for key, value in sorted(rows))
     (folder / _prefix(job)).write_text(text, "utf-8")
 
@@ -52,5 +55,5 @@ def _prefix(job: MapReduceJob) -> str:
 
 
 def _json(key: Any, value: Any) -> str:
-    texts = (b"\t".join(fields(item)).decode(errors="replace") for item in (key, value))
+    texts = ("\t".join(fields(item)) for item in (key, value))
     return json.dumps(dict(zip(("Key", "Value"), texts, strict=True))) + "\n"

@@ -1,9 +1,10 @@
-"""Readers that turn a split into (key, text) records.
+"""Readers that turn a split into (key, value) records.
 
 lines           One record per line, without the line ending. The key is (path, byte offset).
 numbered-lines  Like `lines`, but the key is (path, 1-based line number). Files are never split.
 file            One record per file. The key is the path.
 chunk           One record per split, containing whole lines. The key is (path, byte offset).
+fields          Like `lines`, but parses each line of another job's output into a tuple of strings.
 
 A line belongs to the split where it starts, so split boundaries can fall anywhere. Lines end with
 "\\n" or "\\r\\n" (or "\\r" if the file contains no "\\n"), and all endings are normalized to "\\n".
@@ -24,11 +25,12 @@ from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.not_utf8 import explain
 from wc.inputs.split_reader import BadInput, open_split
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
+from wc.mapreduce import rows
 
 #: How many bytes the line readers read at a time.
 BLOCK_BYTES = 64 << 10
-#: A (key, text) pair.
-Record = tuple[Any, str]
+#: The key and value to pass to map().
+Record = tuple[Any, Any]
 
 
 class _NotUtf8(Exception):
@@ -96,6 +98,17 @@ def _numbered_lines(file: BinaryIO, path: str, position: int, end: int) -> Itera
         yield (path, number), line
 
 
+def _fields(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
+    for key, line in _lines(file, path, position, end):
+        try:
+            yield key, rows.parse(line)
+        except ValueError as error:
+            raise BadInput(
+                f"{place(key, 'fields')}: {error} The `fields` reader expects escaped map-reduce "
+                "output. Use the `lines` reader for other files."
+            ) from None
+
+
 def _file(file: BinaryIO, path: str, position: int, _: int) -> Iterator[Record]:
     yield path, _clean(_text(_whole_lines(file, position, -1), position))
 
@@ -132,6 +145,7 @@ READERS: dict[str, Callable[[BinaryIO, str, int, int], Iterator[Record]]] = {
     "numbered-lines": _numbered_lines,
     "file": _file,
     "chunk": _chunk,
+    "fields": _fields,
 }
 #: The readers that allow a file to be divided into multiple splits.
-SPLITTABLE = ("lines", "chunk")
+SPLITTABLE = ("lines", "chunk", "fields")

@@ -31,6 +31,8 @@ TAIL = struct.Struct(">I")
 BLOCK_BYTES, BLOCK_PAIRS = 64 << 10, 1000
 #: The maximum number of runs to merge at once. Each run needs an open file and a block in memory.
 MAX_RUNS = 200
+#: What reading a missing or corrupt file can raise.
+READ_ERRORS = (OSError, ValueError, struct.error)
 _pairs = msgspec.msgpack.Decoder(list[Pair])
 _offsets = msgspec.msgpack.Decoder(list[int])
 
@@ -63,8 +65,12 @@ def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
             size += written
             number = max(1, min(2 * number, number * BLOCK_BYTES // written, BLOCK_PAIRS))
         offsets.append(size)
-    file.write(TAIL.pack(_write(file, msgspec.msgpack.encode(offsets))))
+    _write_offsets(file, offsets)
     return [end - begin for begin, end in pairwise(offsets)]
+
+
+def _write_offsets(file: BinaryIO, offsets: list[int]) -> None:
+    file.write(TAIL.pack(_write(file, msgspec.msgpack.encode(offsets))))
 
 
 def _write(file: BinaryIO, content: bytes) -> int:
@@ -80,14 +86,29 @@ def read(path: Path, part: int) -> Blocks:
     """
     try:
         with path.open("rb") as file:
-            file.seek(-TAIL.size, 2)
-            file.seek(-TAIL.size - TAIL.unpack(file.read())[0], 2)
-            begin, end = _offsets.decode(_read(file))[part : part + 2]
-            file.seek(begin)
+            end = _seek(file, part)
             while file.tell() < end:
                 yield _pairs.decode(_read(file))
-    except (OSError, ValueError, struct.error) as error:
+    except READ_ERRORS as error:
         raise DamagedRun(path) from error
+
+
+def copy_part(source: BinaryIO, target: BinaryIO, part: int) -> None:
+    """Write a file that contains only one part of ``source``. May raise any of READ_ERRORS."""
+    end = _seek(source, part)
+    size = end - source.tell()
+    while content := source.read(min(end - source.tell(), 8 << 20)):
+        target.write(content)
+    _write_offsets(target, [0] * (part + 1) + [size])
+
+
+def _seek(file: BinaryIO, part: int) -> int:
+    """Move to the start of a part, and return the offset at which it ends."""
+    file.seek(-TAIL.size, 2)
+    file.seek(-TAIL.size - TAIL.unpack(file.read())[0], 2)
+    begin, end = _offsets.decode(_read(file))[part : part + 2]
+    file.seek(begin)
+    return end
 
 
 def is_intact(path: Path, parts: int) -> bool:

@@ -86,6 +86,12 @@ def test_sort(bible: Path, output: Path) -> None:
     assert merged.stdout == expected.stdout
 
 
+def test_sort_leaves_tabs_and_backslashes_alone(tmp_path: Path, output: Path) -> None:
+    (tmp_path / "paths").write_text("b\tC:\\new\na\n")
+    run("sort", tmp_path / "paths", output)
+    assert lines(output) == [b"a\n", b"b\tC:\\new\n"]
+
+
 def test_an_inverted_index(tmp_path: Path, output: Path) -> None:
     texts = {"a.txt": "one two\ntwo", "b.txt": "two three", "c.txt": "one"}
     index: dict[str, list[str]] = defaultdict(list)

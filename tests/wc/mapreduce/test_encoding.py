@@ -13,6 +13,7 @@ from wc.mapreduce.encoding import NotEncodable, decode, encode
 
 INTEGERS = st.integers() | st.integers(-(2**70), 2**70)
 FLOATS = st.floats(allow_nan=False)
+NUMBERS = INTEGERS | FLOATS | st.integers(-3, 3) | st.integers(-6, 6).map(lambda n: n / 2)
 SCALARS = st.text() | st.binary() | INTEGERS | FLOATS
 VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=4).map(tuple))
 
@@ -20,21 +21,22 @@ VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=4).map(tup
 @given(VALUES)
 def test_what_is_decoded_is_what_was_encoded(value: Any) -> None:
     found = decode(encode(value))
-    assert found == value
-    assert type(found) is type(value)
+    assert repr(found) == repr(value)
 
 
-@given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(), st.binary(), INTEGERS, FLOATS))))
+@given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(), st.binary(), NUMBERS))))
 def test_bytes_are_in_the_order_of_values(pair: tuple[Any, Any]) -> None:
     one, other = pair
     if one != other:  # 0.0 is equal to -0.0, whose bytes come first
         assert (encode(one) < encode(other)) == (one < other)
         assert (encode((one, "x")) < encode((other, "a"))) == (one < other)
+    else:
+        assert encode((one, "a")) < encode((other, "x"))
 
 
 def test_kinds_and_the_length_of_tuples_have_an_order_as_well() -> None:
-    values = [b"z", "a", "a\0", "a\0b", "aa", (), ("a",), ("a", 1), ("b",), -(2**99), -1, 0, 7]
-    values += [2**64, 2**99, -math.inf, -0.5, 0.5, math.inf]
+    values = [b"z", "a", "a\0", "a\0b", "aa", (), ("a",), ("a", 1), ("b",), -math.inf, -1e99]
+    values += [-(2**99), -1, -0.5, 0, 0.5, 7, 7.0, 2.0**64, 2**64 + 1, 2**99, math.inf, math.nan]
     assert sorted(map(encode, reversed(values))) == list(map(encode, values))
 
 

@@ -21,14 +21,14 @@ from tests.wc.mapreduce.test_apps import lines, run
 from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
 from wc.jobs.manifests.manifest import Manifest
-from wc.mapreduce import map_output, output, runs
+from wc.mapreduce import map_output, runs
 from wc.mapreduce.__main__ import main
 from wc.mapreduce.encoding import encode
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.readers import READERS, SPLITTABLE, place, records
 
 
-@pytest.mark.parametrize("reader", READERS)
+@pytest.mark.parametrize("reader", sorted(READERS.keys() - {"fields"}))
 def test_each_line_is_in_one_split(tmp_path: Path, reader: str) -> None:
     """Given files with and without a last newline, an empty one, one with CRLF, and two joined ones
     with byte order marks, cut into any number of splits. Expect all lines of the clean text once,
@@ -251,7 +251,7 @@ def test_a_bad_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Non
         ("import nothing_like_it", [], "app.py, line 1: ModuleNotFoundError"),
         ("def map(k, v): pass", [], "define a reduce()"),
         ("map = reduce = len", ["--arg", "x=1"], "no argument named x"),
-        ("map = reduce = len; reader = 'pages'", [], "file, chunk, got 'pages'"),
+        ("map = reduce = len; reader = 'pages'", [], "chunk, fields, got 'pages'"),
         ("def map(k, v): yield k, 1\ndef reduce(k, v): yield None", [], "reduce() failed on key"),
         ("def map(k, v): yield k, None\nreduce = len", [], "None is of type NoneType"),
         ("def map(k, v): yield k, 1 << 3000\nreduce = len", [], "app.py: map() failed on key ('/"),
@@ -328,12 +328,6 @@ def test_a_skipped_record_leaves_no_pairs(tmp_path: Path, combine: str) -> None:
     given = ["--app", f"{tmp_path}/app.py", "--input", f"{tmp_path}/text"]
     assert main([*given, "--output", f"{tmp_path}/out", "--skip-bad-records", "1"]) == 0
     assert lines(tmp_path / "out") == [b"a\t3\n"]
-
-
-def test_fields_do_not_break_lines() -> None:
-    assert output.line("a\tb\n", ("c\td", 1)) == rb"a\tb\n" + b"\tc\td\t1\n"
-    assert output.line("a\tb", ()) == b"a\tb\n"
-    assert output.line(r"a\tb", 1) == rb"a\tb" + b"\t1\n"
 
 
 def test_what_an_app_prints_is_not_in_the_json(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ def missing(tree: ast.Module, functions: Iterable[str]) -> ImportError | None:
             for node in _unconditional(statement):
                 if isinstance(node, ast.Name):
                     names.append(node.id)
-                for module in _imported(node):
+                for module in imported(node):
                     if module not in sys.modules and not find_spec(module):
                         error = ModuleNotFoundError(f"No module named {module!r}", name=module)
                         error.lineno = node.lineno  # type: ignore[attr-defined]
@@ -49,7 +49,7 @@ def _unconditional(node: ast.AST) -> Iterator[ast.AST]:
             yield from _unconditional(child)
 
 
-def _imported(node: ast.AST) -> list[str]:
+def imported(node: ast.AST) -> list[str]:
     """Return the top-level names of the modules that a node imports."""
     if isinstance(node, ast.Import):
         return [alias.name.partition(".")[0] for alias in node.names]

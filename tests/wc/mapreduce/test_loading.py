@@ -1,0 +1,145 @@
+"""Apps that are written the way people write them for other frameworks."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from tests.netns import CHECKOUT
+from tests.wc.mapreduce.project import MAP, REDUCE, run, write
+from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.loading import environment, packages
+from wc.mapreduce.loading.source import AppSource
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "arguments = {'n': '1'}\nN = int(arguments['n'])",
+        "arguments: dict = dict(n='1')\nclass C: n = arguments.get('n')\nN = int(C.n)",
+        "arguments = {}\narguments['n'] = '1'\narguments.update(n='2')\nN = int(arguments['n'])",
+        "def get(): return int(arguments['n'])\nif True:\n arguments = {'n': '1'}\n N = get()",
+        "arguments = {'n': '1'}\narguments['n'] = int(arguments['n'])\nN = arguments['n']",
+        "arguments = {'n': '1'}\nfrom settings import N",
+    ],
+)
+def test_module_level_code_sees_the_arguments(tmp_path, setup):
+    write(tmp_path, {"settings.py": "import counting\nN = int(counting.arguments['n'])"})
+    source = f"{setup}\ndef map(place, line, n=arguments['n']): yield n, N\n{REDUCE}"
+    try:
+        assert run(tmp_path, source, "--arg", "n=7", app="counting.py") == "7\t7\n"
+    finally:
+        sys.modules.pop("counting", None)
+
+
+@pytest.mark.parametrize(
+    ("function", "body"),
+    [
+        ("reduce", "return 'a,b'"),
+        ("reduce", "return key, sum(value)"),
+        ("reduce", "return sum(value)"),
+        ("reduce", "return {'total': 1}"),
+        ("reduce", "yield 1; return 0"),
+        ("combine", "return b'ab'"),
+        ("map", "return 'ab', 'cd'"),
+        ("map", "return key, (1, 2)"),
+    ],
+)
+def test_returning_a_single_result_is_refused(tmp_path, function, body):
+    source = f"{MAP}{REDUCE}def {function}(key, value):\n    if not key: return []\n    {body}"
+    # Expect a refusal even if bad records may be skipped, because the record is not at fault
+    message = run(tmp_path, source, "--skip-bad-records", "5", code=1)
+    assert message.startswith(f"{tmp_path}/app.py, line 7: {function}() returned")
+    assert "yield" in message
+
+
+@pytest.mark.parametrize("result", ["pairs", "iter(pairs)", "tuple(pairs)", "dict(pairs).items()"])
+def test_returning_a_collection_works(tmp_path, result):
+    source = (
+        f"def map(place, line):\n    pairs = [('a', 1), ('b', 2)]\n    return {result}\n"
+        "reduce = lambda key, values: [sum(values)]"
+    )
+    assert run(tmp_path, source) == "a\t1\nb\t2\n"
+
+
+def test_a_two_letter_string_is_not_a_pair(tmp_path):
+    source = "def map(place, line): yield line\ndef reduce(key, values): yield from values"
+    assert "yield key, value" in run(tmp_path, source, text="NY\n", code=1)
+
+
+@pytest.mark.parametrize("engine", ["sequential", "processes"])
+def test_the_hash_seed_and_unrelated_files_do_not_affect_a_job(tmp_path, engine):
+    # Given an app that imports a neighbouring module, next to an unrelated random.py
+    source = f"import random\nfrom helper import map\n{REDUCE}"
+    helper = "def map(place, line): yield hash(line), 1"
+    write(tmp_path, {"app.py": source, "helper.py": helper, "random.py": "1 / 0", "in": "a"})
+    # If it runs with a random seed
+    words = [sys.executable, "-m", "wc.mapreduce", "--engine", engine]
+    words += ["--app", "app.py", "--input", "in", "--output", "out"]
+    variables = os.environ | {"PYTHONPATH": str(CHECKOUT), "PYTHONHASHSEED": "random"}
+    subprocess.run(words, cwd=tmp_path, env=variables, check=True)
+    # Expect the hash for the seed 0
+    words = [sys.executable, "-c", "print(hash('a'), 1, sep='\t')"]
+    expected = subprocess.check_output(words, env=os.environ | {"PYTHONHASHSEED": "0"})
+    assert (tmp_path / "out/part-00000").read_bytes() == expected
+
+
+def test_an_app_with_files_runs_in_a_copy_of_them(tmp_path):
+    # Given an app in another directory that declares one directory, and mentions two more files
+    files = {"data/x": "", "lib/__init__.py": "def f(n):\n return 1 // int(n)", "stop": "", "y": ""}
+    write(tmp_path / "src", files)
+    source = f"""
+import glob, os, lib
+files = ["data"]
+open("stop").close()
+def map(place, line):
+    assert os.path.samefile(os.path.dirname(__file__), ".")
+    yield tuple(sorted(glob.glob("[a-z]*") + glob.glob("data/*"))), lib.f(line)
+{REDUCE}"""
+    # Expect it to see exactly those
+    found = run(tmp_path, source, app="src/app.py", text="1")
+    assert found.split() == ["app.py", "data", "data/x", "lib", "stop", "1"]
+    # Expect an error in a module to name the original file
+    message = run(tmp_path, source, app="src/app.py", text="0", output="failed", code=1)
+    assert message.startswith(f"{tmp_path}/src/lib/__init__.py, line 2: map() failed")
+
+
+@pytest.mark.parametrize(
+    ("declaration", "reason"),
+    [
+        ("files = ['typo']", "typo does not exist"),
+        ("files = ['../in']", "outside the app's directory"),
+        ("files = 'in'", "literal list"),
+        ("files = ['statistics.py']", "Rename it"),
+        ("pip = ['--index-url=x']", "package name"),
+        ("pip = ['pytest', 'no-such-package']", "not installed: no-such-package."),
+    ],
+)
+def test_invalid_declarations_are_refused(tmp_path, declaration, reason):
+    write(tmp_path, {"statistics.py": ""})
+    assert reason in run(tmp_path, f"{declaration}\n{MAP}{REDUCE}", code=1)
+
+
+def test_ordinary_variables_can_be_named_files_and_pip(tmp_path):
+    source = f"files = ['left']\npip = 0.5\ndef map(place, line): yield files[0], pip\n{REDUCE}"
+    assert run(tmp_path, source) == "left\t0.5\n"
+
+
+def test_versions_and_extras_are_checked(tmp_path, monkeypatch):
+    metadata = "Name: demo\nVersion: 2.0\nRequires-Dist: no-such-package; extra == 'fast'\n"
+    write(tmp_path, {"demo-2.0.dist-info/METADATA": metadata})
+    monkeypatch.syspath_prepend(tmp_path)
+    assert packages.missing(["Demo>=2", "demo<2", "demo[fast]"]) == ["demo<2", "demo[fast]"]
+
+
+def test_a_worker_does_not_run_without_an_undeclared_file(tmp_path):
+    # Given an app that would carry on without its file
+    text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
+    write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
+    app = AppSource.read(f"{tmp_path}/app.py")
+    job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.in_place({}))
+    # If the worker does not have the file, expect to be told how to declare it
+    (tmp_path / "data/stop").unlink()
+    with environment.restored():
+        assert 'files = ["data/stop"]' in job.problem()

@@ -1,0 +1,74 @@
+"""Keys and values keep their meaning from map to reduce, and from one job to the next."""
+
+import json
+import random
+from collections import defaultdict
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from tests.wc.mapreduce.project import MAP, REDUCE, run
+from wc.mapreduce import map_output, rows
+
+FROM_JSON = "import json\ndef map(place, line): yield json.loads(line)\n"
+
+
+@pytest.mark.parametrize("combine", ["", "def combine(key, values): yield from values"])
+@pytest.mark.parametrize("maps", ["1", "7"])
+def test_ints_and_floats_are_grouped_and_sorted_by_value(tmp_path, monkeypatch, combine, maps):
+    # Given mixed numbers that do not fit in memory
+    monkeypatch.setattr("wc.mapreduce.job.MAX_BYTES", 2000)
+    monkeypatch.setattr(map_output, "MAX_BYTES", 2000)
+    numbers = [-2.5, -2, 0, 0.0, 0.5, 3, 4, 4.0, 7.0, 10]
+    generator = random.Random(1)
+    pairs = [generator.choices(numbers, k=2) for _ in range(300)]
+    source = f"{FROM_JSON}def reduce(key, values): yield tuple(values)\n{combine}"
+    text = "\n".join(map(json.dumps, pairs))
+    found = run(tmp_path, source, "--maps", maps, "--reduces", "3", text=text)
+    # Expect values to keep their types, and a key to be a float if it ever was one
+    groups = defaultdict(list)
+    for key, value in sorted(pairs, key=lambda pair: (pair[1], isinstance(pair[1], float))):
+        groups[key].append(value)
+    keys = [-2.5, -2, 0.0, 0.5, 3, 4.0, 7.0, 10]
+    expected = ["\t".join(map(str, [key, *groups[key]])) for key in keys]
+    assert sorted(found.splitlines()) == sorted(expected)
+
+
+def test_equal_numbers_in_tuples_are_one_key(tmp_path):
+    source = f"def map(place, line): yield ('n', eval(line)), 1\n{REDUCE}combine = sum"
+    found = run(tmp_path, source, text="10\n4\n4.0\n-0.0\n0.0\n2.5\n")
+    assert found == "n\t0.0\t2\nn\t2.5\t1\nn\t4.0\t2\nn\t10\t1\n"
+
+
+@given(st.lists(st.text("\\\t\n\r\0\ufeffnx0é") | st.binary(), min_size=1))
+@example(["C:\new", "C:\\new", "a\tb", b"\xff"])
+def test_escapes_can_be_reversed(items):
+    text = rows.line(items[0], tuple(items[1:])).decode().removesuffix("\n")
+    assert not set(text) & set("\n\r\0\ufeff")
+    found = [field.encode("utf-8", "surrogateescape") for field in rows.parse(text)]
+    assert found == [item if isinstance(item, bytes) else item.encode() for item in items]
+
+
+def test_unescaped_fields_do_not_break_lines():
+    assert rows.raw_line("a\tb\n", ("c\td", 1)) == rb"a\tb\n" + b"\tc\td\t1\n"
+    assert rows.raw_line(r"a\tb", 1) == rb"a\tb" + b"\t1\n"
+
+
+def test_one_jobs_output_is_the_next_jobs_input(tmp_path):
+    # Given an output with special characters, in which some parts are empty
+    pairs = [["C:\new", "a\tb"], ["C:\\new", "end\r"], ["\ufeff", ""]]
+    first = f"{FROM_JSON}def reduce(key, values): yield tuple(values)"
+    run(tmp_path, first, "--reduces", "5", text="\n".join(map(json.dumps, pairs)), output="[1]")
+    # Expect the next job to read the original fields
+    second = f"reader = 'fields'\ndef map(place, row): yield {pairs}.index(list(row)), 1\n{REDUCE}"
+    assert run(tmp_path, second, input="[1]/") == "0\t1\n1\t1\n2\t1\n"
+    # Expect an incomplete output to be refused
+    for name in ("_SUCCESS", "part-00001"):
+        (tmp_path / "[1]" / name).unlink()
+        assert f"{name} is missing" in run(tmp_path, second, input="[1]", output="no", code=2)
+
+
+def test_the_fields_reader_refuses_unknown_escapes(tmp_path):
+    message = run(tmp_path, MAP + REDUCE, "--reader", "fields", text="a\nC:\\dir\n", code=1)
+    assert r"in, byte 2: \d is not a valid escape" in message

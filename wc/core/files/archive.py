@@ -1,0 +1,116 @@
+"""Pack the `files` of a program or a map-reduce app into a reproducible tar archive."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+import tarfile
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from zlib import crc32
+
+#: The maximum total size of the files, in bytes.
+LARGEST = 256 << 20
+
+
+class ArchiveError(ValueError):
+    """A file cannot be packed or unpacked."""
+
+
+def pack(names: Iterable[str], folder: Path, owner: str) -> bytes:
+    """Return an archive of files and directories. See `members` for the arguments and errors."""
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w") as tar:
+        for path in members(names, folder, owner):
+            _add(tar, path, folder, owner)
+    return content.getvalue()
+
+
+def members(names: Iterable[str], folder: Path, owner: str) -> Iterator[Path]:
+    """Yield the paths in `names`, which are relative to `folder`, and everything under them.
+
+    `owner` says whose directory `folder` is, for use in messages. Raises ArchiveError if a file is
+    missing or outside `folder`, if a symlink forms a loop, or if the files exceed the size limit.
+    """
+    size, seen = 0, set()
+    for name in dict.fromkeys(map(os.path.normpath, names)):
+        top = folder / name
+        if name.split("/")[0] in ("", ".."):
+            raise ArchiveError(
+                f"{top} is outside the {owner}'s directory. Copy it into that directory."
+            )
+        if not top.exists():
+            raise ArchiveError(f"{top} does not exist.")
+        for path in _tree(top, folder, owner):
+            if path in seen:
+                continue
+            seen.add(path)
+            size += path.stat().st_size if path.is_file() else 0
+            if size > LARGEST:
+                raise ArchiveError(
+                    f"{top} puts the files over the {LARGEST >> 20} MiB limit. Copy large files"
+                    " to the hosts yourself, and refer to them by absolute path."
+                )
+            yield path
+
+
+def unpack(content: bytes, directory: Path) -> None:
+    """Extract an archive that `pack` created. Raises OSError if a file cannot be written."""
+    with tarfile.open(fileobj=io.BytesIO(content)) as tar:
+        for member in tar:
+            path = directory / member.name
+            if not path.resolve().is_relative_to(directory.resolve()):
+                raise ArchiveError(f"{member.name} is outside the archive's directory.")
+            (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
+            if file := tar.extractfile(member):
+                path.write_bytes(file.read())
+                path.chmod(member.mode & 0o755)
+
+
+def _tree(path: Path, folder: Path, owner: str, above: tuple[Path, ...] = ()) -> Iterator[Path]:
+    """Yield `path` and everything under it, following symlinks.
+
+    Raises ArchiveError if a symlink to a directory points outside `folder` or forms a loop.
+    """
+    if path.is_file():
+        yield path
+    elif path.is_dir() and path.name != "__pycache__":
+        real = path.resolve()
+        if not real.is_relative_to(folder.resolve()):
+            raise ArchiveError(
+                f"{path} points outside the {owner}'s directory. Replace the link with a copy."
+            )
+        if real in above:
+            raise ArchiveError(f"{path} links to one of its parent directories. Remove the link.")
+        yield path
+        for child in sorted(path.iterdir()):
+            yield from _tree(child, folder, owner, (*above, real))
+
+
+def _add(tar: tarfile.TarFile, path: Path, folder: Path, owner: str) -> None:
+    entry = tarfile.TarInfo(str(path.relative_to(folder)))
+    if entry.name == ".":  # leave the top directory's mode alone
+        return
+    data = b"" if path.is_dir() else _content(path, folder, owner)
+    entry.type, entry.size = tarfile.DIRTYPE if path.is_dir() else tarfile.REGTYPE, len(data)
+    entry.mode = path.stat().st_mode & 0o755 | (0o700 if path.is_dir() else 0o600)
+    # Derive the mtime from the content, so that hosts notice changes and Python does not use stale
+    # bytecode.
+    entry.mtime = crc32(data) >> 2
+    tar.addfile(entry, io.BytesIO(data))
+
+
+def _content(path: Path, folder: Path, owner: str) -> bytes:
+    """Read a file, raising ArchiveError if it resolves to a path outside `folder`.
+
+    Without this check, a user could plant a symlink to obtain a file that only root can read.
+    """
+    with path.open("rb") as file:
+        opened = f"/proc/self/fd/{file.fileno()}" if sys.platform == "linux" else path
+        real = os.path.realpath(opened)
+        if not real.startswith(f"{os.path.realpath(folder)}/"):
+            raise ArchiveError(
+                f"{path} points outside the {owner}'s directory. Replace the link with a copy."
+            )
+        return file.read()

@@ -1,0 +1,1 @@
+"""Read an app, find its files and packages, and turn its source into functions."""

@@ -1,0 +1,106 @@
+"""Execute an app's source, and check what it defines."""
+
+from __future__ import annotations
+import __future__
+
+import ast
+import sys
+from collections.abc import Mapping
+from importlib.util import find_spec
+from pathlib import Path
+from types import ModuleType
+
+from wc.core.files.printable import printable
+from wc.jobs.workspace import Workspace
+from wc.mapreduce.app import FAILURES, App, Locations, describe
+from wc.mapreduce.errors import AppError
+from wc.mapreduce.loading import environment, imports, returns
+from wc.mapreduce.loading.arguments import InsertHooks, Overrides
+from wc.mapreduce.loading.source import AppSource
+from wc.mapreduce.readers import READERS
+
+DEFAULT_READER = "lines"
+FUNCTIONS = ("map", "reduce", "combine")
+
+
+def load(
+    source: AppSource,
+    workspace: Workspace,
+    arguments: Mapping[str, str],
+    reader: str = "",
+    *,
+    late_arguments: bool = False,
+) -> App:
+    """Load an app in its workspace, with ``arguments`` overriding its defaults.
+
+    With ``late_arguments``, module-level code sees the defaults, as it must in version 1 jobs.
+    Raises AppError if the app or its arguments are invalid.
+    """
+    path = printable(source.path)
+    locations = Locations(source.path, *environment.enter(source, workspace))
+    try:
+        tree = ast.parse(source.text, source.path)
+        if arguments and not late_arguments:
+            tree = InsertHooks().visit(tree)
+        module = _run(tree, locations, arguments)
+    except FAILURES as error:
+        raise AppError(f"{locations.of(error)}: {describe(error)}") from error
+    _check_arguments(path, arguments, getattr(module, "arguments", {}))
+    functions = {name: call for name in FUNCTIONS if callable(call := getattr(module, name, None))}
+    if missing := [name for name in FUNCTIONS[:2] if name not in functions]:
+        raise AppError(f"{path} must define a {'() and a '.join(missing)}() function.")
+    for name, function in functions.items():
+        if function is not sum:
+            functions[name] = returns.checked(name, function, source.text, locations)
+    reader = reader or getattr(module, "reader", DEFAULT_READER)
+    if reader not in READERS:
+        raise AppError(f"{path}: The reader must be one of {', '.join(READERS)}, got {reader!r}.")
+    return App(locations, reader, functions, getattr(module, "escape", True) is not False)
+
+
+def _check_arguments(path: str, arguments: Mapping[str, str], defaults: object) -> None:
+    if not isinstance(defaults, Mapping):
+        raise AppError(f"{path}: `arguments` must be a dict of defaults, got {defaults!r}.")
+    if unknown := sorted(arguments.keys() - defaults.keys()):
+        hint = f"Valid arguments: {', '.join(sorted(defaults))}."
+        if not defaults:
+            hint = "The app takes no arguments."
+        raise AppError(f"{path} has no argument named {' or '.join(unknown)}. {hint}")
+
+
+def _run(tree: ast.Module, locations: Locations, arguments: Mapping[str, str]) -> ModuleType:
+    """Execute an app's source and return it as a module.
+
+    Exceptions from the app propagate. Raises ImportError if the app's `map`, `combine` or `reduce`
+    function imports a missing module, so that the problem is reported before any task runs.
+    """
+    module = _new_module(locations.file)
+
+    def execute(flags: int = 0) -> None:
+        overrides = Overrides(arguments, vars(module))
+        code = compile(tree, locations.app, "exec", flags, dont_inherit=True)
+        exec(code, vars(module))  # noqa: S102 - running the user's code is the point
+        overrides.apply()
+
+    try:
+        execute()
+    except NameError:  # The name may be in an annotation, so retry without evaluating annotations.
+        execute(__future__.annotations.compiler_flag)
+    if error := imports.missing(tree, FUNCTIONS):
+        raise error
+    return module
+
+
+def _new_module(file: str) -> ModuleType:
+    # Dataclasses look up their module in sys.modules. The prefix avoids shadowing a real module.
+    name = Path(file).stem
+    module = ModuleType(f"app_{name}")
+    module.__file__ = file
+    sys.modules[module.__name__] = module
+    # A helper that imports the app must not get a second copy, which would lack the --arg values.
+    if getattr(sys.modules.get(name), "__file__", None) == file:
+        del sys.modules[name]
+    spec = find_spec(name) if name.isidentifier() and name not in sys.modules else None
+    if spec and spec.origin == file:
+        sys.modules[name] = module
+    return module
