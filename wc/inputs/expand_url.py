@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
-from itertools import takewhile
+from contextlib import suppress
 from typing import Any
 
 from wc.core.files.links import is_link, without_secret
-from wc.core.files.user_paths import is_literal, unescape
+from wc.core.files.printable import printable
+from wc.core.files.user_paths import escape, unescape
 from wc.inputs import beginning, globs, storage
 from wc.inputs.decompress import DECOMPRESSORS
+from wc.inputs.storage import listing, s3
+from wc.inputs.storage.errors import KEY_RULE
 from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
 
@@ -30,14 +31,17 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
     is_glob = globs.is_glob(pattern)
     if not (is_glob or globs.has_query(pattern)):
         pattern = unescape(pattern)
+    s3.require_credentials(pattern)
     system, name = storage.filesystem(pattern) if is_glob else storage.source(pattern)
     scheme, _, location = pattern.partition("://")
-    with storage.translate_errors(pattern):
+    with storage.translate_errors(pattern, "list" if is_glob else "read"):
         matches: dict[str, Any] = {}
         if is_glob:
-            matches = _glob(system, name)
+            matches = listing.glob(system, name)
         elif is_link(pattern):
             matches[name] = system.info(name)
+        elif _is_unsupported_key(system, name):
+            return [], [_rejection(pattern)]
         else:
             with suppress(FileNotFoundError):
                 matches[name] = system.info(name)
@@ -49,12 +53,14 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
         """
         # fsspec's paths include a bucket, but not a server.
         server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
-        url = path if storage.is_url(path) else f"{scheme}://{server}{path}"
+        url = path if is_link(path) else f"{scheme}://{server}{path}"
+        if matches[path]["type"] != "file":
+            return None
+        if is_glob and listing.is_unsupported(system, path):
+            return _rejection(url)
         size, version = storage.status_of(matches[path])
         try:
-            with storage.translate_errors(url):
-                if not _is_file(system, matches[path]):
-                    return None
+            with storage.translate_errors(url, "read"):
                 head = system.cat_file(path, start=0, end=beginning.BYTES) if size else b""
             kind, reason = beginning.examine(url, head, tokenizer, errors)
         except storage.StorageError as error:
@@ -69,52 +75,12 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
     return files, [problem for problem in found if isinstance(problem, str)]
 
 
-def _glob(system: Any, pattern: str) -> dict[str, Any]:
-    """Return fsspec's ``info`` dictionary for each matching file.
-
-    fsspec's own glob function is not used because it matches hidden files, whereas local globs skip
-    them.
-    """
-    parts = pattern.split("/")
-    fixed = len(list(takewhile(is_literal, parts[:-1])))
-    folder = unescape("".join(f"{part}/" for part in parts[:fixed]))
-    with _strict_listing(system):
-        depth = None if "**" in parts else len(parts) - fixed
-        found = system.find(folder, maxdepth=depth, detail=True)
-    if pattern in found:  # file names can contain brackets
-        return {pattern: found[pattern]}
-    return {path: found[path] for path in filter(globs.matcher(pattern), found)}
+def _is_unsupported_key(system: Any, path: str) -> bool:
+    """Return True if the key exists but obstore cannot read it. It would read "/a" as "a"."""
+    with suppress(OSError):  # reading a single file does not require permission to list
+        return listing.is_unsupported(system, path) and path in listing.glob(system, escape(path))
+    return False
 
 
-@contextmanager
-def _strict_listing(system: Any) -> Iterator[None]:
-    """Make fsspec's ``find`` raise an error instead of skipping directories it cannot list."""
-    listing = system.ls
-
-    def ls(path: str, *given: Any, **options: Any) -> Any:
-        try:
-            return listing(path, *given, **options)
-        except FileNotFoundError:
-            raise
-        except OSError as error:  # find ignores these
-            raise RuntimeError(f"Cannot list {path}: {error}") from error
-
-    system.ls = ls
-    try:
-        yield
-    finally:
-        system.ls = listing
-
-
-def _is_file(system: Any, info: dict[str, Any]) -> bool:
-    """Return True for a file, or False for a directory or a directory marker.
-
-    A marker is an object whose key ends in "/". Listings drop the slash, which makes a marker look
-    like an empty file.
-    """
-    if info["type"] != "file" or info["size"]:
-        return bool(info["type"] == "file")
-    try:
-        return bool(system.info(info["name"])["type"] == "file")
-    except FileNotFoundError:
-        return False
+def _rejection(url: str) -> str:
+    return f"{printable(url)}: {KEY_RULE} Rename the object, or leave it out of the input."

@@ -1,10 +1,9 @@
-"""Format and publish a job's output.
+"""Publish a job's output.
 
 The output is a directory with one part file per reduce task and a _SUCCESS file that marks it as
-complete. If the destination is a URL, the parts are uploaded first and _SUCCESS last.
-
-Each line contains a key and a value separated by a tab. Tuples are flattened into one field per
-item. Newlines in a field are escaped as \\n. Tabs in a key are escaped as \\t if a value follows.
+complete. If the destination is a URL, the parts are uploaded first and _SUCCESS last. An
+interrupted upload can be repeated: parts that are already there are kept if they match ours, and
+different output is never overwritten.
 """
 
 from __future__ import annotations
@@ -12,9 +11,10 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
+import re
 import secrets
 import shutil
-from itertools import chain
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, cast
@@ -22,64 +22,54 @@ from typing import Any, cast
 from wc.core.files.atomic_file import replacing, sync_folder
 from wc.core.files.printable import printable
 from wc.inputs import storage
+from wc.inputs.storage import listing, writing
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
-
-
-def line(key: Any, value: Any) -> bytes:
-    row, tabs = "", 0  # Try a fast path for the most common types first.
-    if type(key) is str and type(value) is int:
-        row, tabs = f"{key}\t{value}", 1
-    elif type(key) is str and type(value) is tuple and set(map(type, value)) == {str}:
-        row, tabs = "\t".join((key, *value)), len(value)
-    if row and row.count("\t") == tabs and "\n" not in row:
-        return f"{row}\n".encode("utf-8", "surrogateescape")
-    keys, values = fields(key), fields(value)
-    text = b"\t".join((*keys, *values))
-    if b"\n" in text or text.count(b"\t") >= len(keys) + len(values):
-        if values:
-            keys = tuple(field.replace(b"\t", rb"\t") for field in keys)
-        text = b"\t".join((*keys, *values)).replace(b"\n", rb"\n")
-    return text + b"\n"
-
-
-def fields(value: Any) -> tuple[bytes, ...]:
-    """Flatten a key or value into output fields. An empty tuple produces no fields."""
-    if isinstance(value, str):
-        return (value.encode("utf-8", "surrogateescape"),)
-    if isinstance(value, tuple):
-        return tuple(chain.from_iterable(map(fields, value))) if value else ()
-    return (value if isinstance(value, bytes) else str(value).encode(),)
+PART_NAME = re.compile(r"part-\d{5,}")
+#: Temporary files that a job may have been unable to delete (see wc/mapreduce/stored_job.py).
+LEFTOVER = re.compile(f"{writing.PROBE}|_temporary-[0-9a-f]+")
 
 
 def require_available(output: str) -> None:
-    """Raise OSError if the output already exists or its parent directory is not writable."""
+    """Raise OSError if the output already exists or cannot be written."""
     name = f"--output {printable(output)}"
-    if storage.is_url(output):
-        system, path = storage.filesystem(output)
-        exists = bool(system.exists(path))
-    else:
-        exists = os.path.lexists(output)
-    if exists:
-        raise FileExistsError(f"{name} already exists. Remove it or choose a different path.")
-    if not storage.is_url(output):
-        folder = Path(output).absolute().parent
-        try:
-            folder.mkdir(parents=True, exist_ok=True)
-            TemporaryDirectory(dir=folder.resolve()).cleanup()
-        except OSError as error:
-            raise OSError(
-                f"Cannot create {name} in {printable(str(folder))}: {error.strerror}."
-            ) from None
+    try:
+        if _is_taken(output) if storage.is_url(output) else os.path.lexists(output):
+            raise FileExistsError(f"{name} already exists. Remove it or choose a different path.")
+        if storage.is_url(output):
+            writing.require_writable(output)
+            return
+    except storage.StorageError as error:  # its message starts with the URL
+        raise storage.StorageError(f"Cannot use --output {error}") from None
+    folder = Path(output).absolute().parent
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        TemporaryDirectory(dir=folder.resolve()).cleanup()
+    except OSError as error:
+        raise OSError(
+            f"Cannot create {name} in {printable(str(folder))}: {error.strerror}."
+        ) from None
+
+
+def _is_taken(url: str) -> bool:
+    """Return True if the URL holds anything other than the parts of an interrupted upload."""
+    if names := _remote_names(url):
+        return not all(map(PART_NAME.fullmatch, names))
+    system, path = storage.filesystem(url)
+    # Reading may be forbidden. That is safe, because we never write to this exact path.
+    with suppress(storage.StorageError), storage.translate_errors(url):
+        return "/" in path and bool(system.info(path)["type"] == "file")
+    return False
+
+
+def _remote_names(url: str) -> set[str]:
+    return {name for name in listing.names(url) if not LEFTOVER.fullmatch(name)}
 
 
 def publish(folder: Path, output: str) -> None:
     """Move or upload the finished parts in ``folder`` to ``output``. Raises OSError on failure."""
     if storage.is_url(output):
-        system, name = storage.filesystem(output)
-        for part in sorted(folder.glob(PART.format(0)[:-5] + "*")):
-            system.put_file(str(part), f"{name}/{part.name}")
-        system.pipe_file(f"{name}/{SUCCESS}", b"")
+        _upload(folder, output.rstrip("/"))
         return
     (folder / SUCCESS).touch()
     sync_folder(folder)
@@ -90,6 +80,35 @@ def publish(folder: Path, output: str) -> None:
             raise
         _copy(folder, Path(output))
     sync_folder(Path(output).absolute().parent)
+
+
+def _upload(folder: Path, url: str) -> None:
+    parts = {part.name: part for part in sorted(folder.iterdir()) if PART_NAME.match(part.name)}
+    existing = _remote_names(url)
+    for name in sorted(filter(PART_NAME.fullmatch, existing)):
+        if name not in parts or not _starts_with(parts[name], f"{url}/{name}"):
+            raise _conflict(url, name)
+        if storage.status(f"{url}/{name}").size == parts[name].stat().st_size:
+            del parts[name]
+    if parts and SUCCESS in existing:
+        raise _conflict(url, SUCCESS)
+    for name, part in parts.items():
+        writing.upload(part, f"{url}/{name}")
+    writing.upload(b"", f"{url}/{SUCCESS}")
+
+
+def _starts_with(part: Path, url: str) -> bool:
+    """Return True if the URL holds this part, or its beginning (HDFS keeps partial uploads)."""
+    with part.open("rb") as local, storage.open_file(url) as remote:
+        blocks = iter(lambda: remote.read(1 << 20), b"")
+        return all(block == local.read(len(block)) for block in blocks)
+
+
+def _conflict(url: str, name: str) -> FileExistsError:
+    return FileExistsError(
+        f"{printable(url)} already exists, and its {name} is from a different job. Remove the "
+        "directory or choose a different path."
+    )
 
 
 def _copy(folder: Path, output: Path) -> None:
@@ -109,11 +128,9 @@ def _copy(folder: Path, output: Path) -> None:
 def digests(output: str) -> dict[str, str]:
     """Return the SHA-256 hash of each part file, keyed by name. Raises OSError on failure."""
     if storage.is_url(output):
-        system, name = storage.filesystem(output)
-        files = {
-            path.rpartition("/")[2]: f"{output}/{path.rpartition('/')[2]}"
-            for path in system.ls(name, detail=False)
-        }
+        files = {name: f"{output.rstrip('/')}/{name}" for name in _remote_names(output)}
+        if not files:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), output)
     else:
         files = {path.name: str(path) for path in Path(output).iterdir()}
     digests = {}

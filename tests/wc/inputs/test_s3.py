@@ -1,0 +1,186 @@
+"""Unusual keys, missing credentials and refused uploads, on moto's S3 server."""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from moto.core.models import DEFAULT_ACCOUNT_ID
+from moto.moto_server.werkzeug_app import create_backend_app
+from moto.s3.models import s3_backends
+from werkzeug import Request, Response
+from werkzeug.serving import make_server
+
+from wc.inputs import storage
+from wc.inputs.expand import InputError, expand
+from wc.inputs.split_reader import require_unchanged
+from wc.mapreduce.output import digests, publish, require_available
+
+BACKEND = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
+DENIED = 403, "AccessDenied"
+
+
+@dataclass
+class Bucket:
+    name: str
+    #: Returns the status and error code for a request that should fail.
+    refuse: Callable[[Request], tuple[int, str] | None] = lambda _: None
+
+    def url(self, key: str) -> str:
+        return f"s3://{self.name}/{key}"
+
+    def put(self, *keys: str) -> None:
+        for key in keys:
+            BACKEND.put_object(self.name, key, b"text")
+
+    def contents(self) -> list[str]:
+        return sorted(BACKEND.get_bucket(self.name).keys)
+
+    def glob(self, pattern: str) -> list[str]:
+        files = expand(self.url(pattern), "whitespace")
+        for file in files:
+            require_unchanged(file)
+        return [file.path.removeprefix(self.url("")) for file in files]
+
+
+@pytest.fixture
+def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
+    bucket, moto = Bucket(f"bucket-{secrets.token_hex(4)}"), create_backend_app("s3")
+    BACKEND.create_bucket(bucket.name, "us-east-1")
+
+    @Request.application
+    def app(request: Request) -> Any:
+        if not (refusal := bucket.refuse(request)):
+            return moto
+        request.get_data()
+        return Response(f"<Error><Code>{refusal[1]}</Code></Error>", refusal[0])
+
+    server = make_server("127.0.0.1", 0, app, threaded=True)
+    threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name, value in {
+        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.port}",
+        "AWS_METADATA_ENDPOINT": f"http://127.0.0.1:{server.port}",
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_ACCESS_KEY_ID": "test",
+        "AWS_SECRET_ACCESS_KEY": "test",
+        "MOTO_S3_DEFAULT_MAX_KEYS": "3",  # split listings into several pages
+    }.items():
+        monkeypatch.setenv(name, value)
+    yield bucket
+    server.shutdown()
+
+
+@pytest.fixture
+def parts(tmp_path: Path) -> Path:
+    """A job's output. The last part is large enough for a multipart upload."""
+    (tmp_path / "parts").mkdir()
+    for number, content in enumerate([b"one\t1\n", b"", b"two\t2\n" * 1_000_000]):
+        (tmp_path / f"parts/part-0000{number}").write_bytes(content)
+    return tmp_path / "parts"
+
+
+@pytest.mark.parametrize("key", ["in//x.log", "in/./x.log", "in/../x.log", "in/c\t.log", "/x.log"])
+def test_unsupported_key_fails_only_globs_that_match_it(bucket: Bucket, key: str) -> None:
+    """Given a key that obstore rejects. Expect all of its neighbours to be found."""
+    good = [f"in/{name}.txt" for name in ("!", "a b+c", "a%20", "b", "d", "e", "sub/f", "é")]
+    bucket.put(key, "in/", *good)
+    assert bucket.glob("**/*.txt") == good
+    for pattern in ("**", key):
+        with pytest.raises(InputError, match=re.escape(repr(key)[1:-1]) + ": .* Rename"):
+            bucket.glob(pattern)
+
+
+def test_failed_page_fails_the_glob(bucket: Bucket) -> None:
+    bucket.put("in//x", *(f"in/{number}.txt" for number in range(5)))
+    last = {"continuation-token", "encoding-type"}
+    bucket.refuse = lambda request: DENIED if last <= set(request.args) else None
+    with pytest.raises(OSError, match=r"403 .* list"):
+        bucket.glob("in/*.txt")
+
+
+def test_double_colon_in_a_key(bucket: Bucket) -> None:
+    bucket.put("a::b/File::Spec.txt", "plain")
+    assert bucket.glob("a::b/*") == ["a::b/File::Spec.txt"]
+    assert storage.open_file(bucket.url("a::b/File::Spec.txt")).read() == b"text"
+    assert storage.status(f"simplecache::{bucket.url('plain')}").size == 4
+
+
+def test_hint_without_credentials(bucket: Bucket, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    monkeypatch.delenv("AWS_SECRET_ACCESS_KEY")
+    bucket.refuse = lambda _: (404, "NotFound")
+    hint = r"aws configure export-credentials.*AWS_SKIP_SIGNATURE=true.*\[job\] credentials"
+    with pytest.raises(OSError, match=hint):
+        bucket.glob("*")
+    with pytest.raises(OSError, match=hint):
+        require_available(bucket.url("out"))
+
+
+@pytest.mark.parametrize(("method", "action"), [("PUT", "write to"), ("GET", "list")])
+def test_access_is_checked_before_the_job(bucket: Bucket, method: str, action: str) -> None:
+    bucket.refuse = lambda request: DENIED if request.method == method else None
+    with pytest.raises(OSError, match=rf"--output .* 403 .*AccessDenied.* {action} this path"):
+        require_available(bucket.url("out"))
+
+
+@pytest.mark.parametrize("checks_md5", [True, False])
+def test_permission_to_delete_is_optional(bucket: Bucket, parts: Path, checks_md5: bool) -> None:
+    def refuse(request: Request) -> tuple[int, str] | None:
+        if request.method == "DELETE" or "delete" in request.args:
+            return DENIED
+        return (400, "BadDigest") if checks_md5 and "Content-MD5" in request.headers else None
+
+    bucket.refuse = refuse
+    for _ in range(2):
+        require_available(bucket.url("out"))
+    assert not (checks_md5 and bucket.contents())
+    publish(parts, bucket.url("out"))
+    assert digests(bucket.url("out")) == digests(str(parts))
+
+
+def test_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None:
+    """If the last part is refused, expect no _SUCCESS until a second attempt uploads it."""
+    url = bucket.url("out/")
+    require_available(url)
+    bucket.refuse = lambda request: DENIED if "partNumber" in request.args else None
+    with pytest.raises(OSError, match=r"out/part-00002: .* 403 .* credentials"):
+        publish(parts, url)
+    assert bucket.contents() == ["out/part-00000", "out/part-00001"]
+    bucket.refuse = lambda _: None
+    bucket.put("out/_temporary-12ab34cd/0")  # left by a job that was killed
+    require_available(url)
+    publish(parts, url)
+    assert digests(url) == digests(str(parts))
+    assert bucket.glob("out/_SUCCESS") == ["out/_SUCCESS"]
+    for spelling in ("out", "out/", "/out"):
+        with pytest.raises(FileExistsError):
+            require_available(bucket.url(spelling))
+
+
+@pytest.mark.parametrize("key", ["out", "out/notes", "out//x", "out/part-00001", "out/part-00003"])
+def test_other_data_is_never_overwritten(bucket: Bucket, parts: Path, key: str) -> None:
+    def run() -> None:
+        require_available(bucket.url("out"))
+        publish(parts, bucket.url("out"))
+
+    bucket.put(key)
+    with pytest.raises(FileExistsError, match="already exists"):
+        run()
+    assert bucket.contents() == [key]
+
+
+def test_output_url_with_real_directories(parts: Path, tmp_path: Path) -> None:
+    url = f"file://{tmp_path}/out"
+    require_available(url)
+    assert not (tmp_path / "out").exists()
+    publish(parts, url)
+    assert digests(url) == digests(str(parts))
