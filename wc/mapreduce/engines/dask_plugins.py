@@ -1,0 +1,44 @@
+"""The plugins that give each Dask worker a pool for the duration of a job.
+
+The scheduler and the workers receive this module as source code, so it must not import `wc`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from typing import Any
+
+from distributed import SchedulerPlugin, WorkerPlugin
+
+
+class JobPlugin(WorkerPlugin):
+    """Holds a job's pool. Dask also installs it on workers that join or restart later."""
+
+    def __init__(self, name: str, pool_class: Any, code: str | bytes) -> None:
+        self.name, self._pool_class, self._code = name, pool_class, code
+
+    def setup(self, worker: Any) -> None:
+        directory = os.path.join(worker.local_directory, self.name)
+        self.pool = self._pool_class(self._code, directory, worker.address)
+
+    async def teardown(self, worker: Any) -> None:  # noqa: ARG002 - Dask passes it by name
+        await asyncio.to_thread(self.pool.close)
+
+
+class Cleanup(SchedulerPlugin):
+    """Removes a job's plugins when its client disconnects, even if the client was killed."""
+
+    def __init__(self, name: str, client: str) -> None:
+        self.name, self._client = name, client
+
+    def remove_client(self, scheduler: Any, client: str) -> None:
+        if client == self._client:
+            scheduler.remove_plugin(self.name)
+            if self.name in scheduler.worker_plugins:
+                scheduler.loop.add_callback(scheduler.unregister_worker_plugin, None, self.name)
+
+
+async def ask(name: str, request: object, dask_worker: Any) -> object:
+    """Run a request immediately, even if other jobs are using all of the worker's threads."""
+    return await asyncio.to_thread(dask_worker.plugins[name].pool.call, request)

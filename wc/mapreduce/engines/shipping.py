@@ -1,0 +1,63 @@
+"""Package the code that workers need, so that they do not have to install faultline or the app."""
+
+from __future__ import annotations
+
+import io
+import tarfile
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from wc.inputs.storage import is_url
+from wc.jobs.manifests.splits import SharedSplit
+from wc.mapreduce.engines.child import APP, FALLBACKS, REQUIREMENTS
+from wc.mapreduce.job import MapReduceJob
+
+HERE = Path(__file__).absolute().parent
+#: The directory that contains `wc`. Task processes on this machine import it from there.
+ROOT = str(HERE.parents[2])
+
+
+def archive(job: MapReduceJob) -> bytes:
+    """Return a tar archive with this package, its requirements and the app's declared files."""
+    packages = {"wc": Path(ROOT, "wc")}
+    if (packaging := find_spec("packaging")) and packaging.origin:  # checks the app's `pip` list
+        packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
+    content = io.BytesIO()
+    with tarfile.open(fileobj=content, mode="w:gz", compresslevel=1, dereference=True) as tar:
+        for name, directory in packages.items():
+            for path in directory.rglob("*.py"):
+                tar.add(path, f"{name}/{path.relative_to(directory)}")
+        if job.workspace.is_copy:
+            tar.add(job.workspace.directory, APP)
+        requirements = "\n".join(_requirements(job)).encode()
+        member = tarfile.TarInfo(REQUIREMENTS)
+        member.size = len(requirements)
+        tar.addfile(member, io.BytesIO(requirements))
+    return content.getvalue()
+
+
+def _requirements(job: MapReduceJob) -> list[str]:
+    packages = ["msgspec", "backports.zstd"]
+    for split in job.splits.values():
+        files = split.files if isinstance(split, SharedSplit) else [split]
+        if any(is_url(file.path) for file in files):
+            return [*packages, "fsspec", "obstore"]
+    return packages
+
+
+class Remote:
+    """A placeholder that becomes the value of ``expression`` when a worker unpickles it.
+
+    The expression can use ``values`` and anything defined in ``module``, a file in this directory.
+    Pickling a function by name would require faultline on the worker, and pickling its bytecode
+    could crash a worker that has a different version of Python, so this sends source code.
+    """
+
+    def __init__(self, module: str, expression: str, **values: object) -> None:
+        self._expression = f"exec(__source__, globals()) or {expression}"
+        source = (HERE / module).read_text()
+        self._globals = {"__name__": "faultline_job", "__source__": source, **values}
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return eval, (self._expression, self._globals)
