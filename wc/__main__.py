@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 
 from wc.cli import fork_client
@@ -22,4 +23,8 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
+    runs_app = len(sys.argv) > 1 and sys.argv[1] in fork_client.RUN_APPS
+    if runs_app and sys.flags.hash_randomization:
+        command = [sys.executable, "-P", "-m", "wc", *sys.argv[1:]]
+        os.execve(sys.executable, command, {**os.environ, "PYTHONHASHSEED": "0"})  # noqa: S606
     sys.exit(main(sys.argv[1:]))

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, TypedDict, cast
 
+from faultline.jobs.mapreduce import local_packages
 from faultline.jobs.planning.input_patterns import fits_argument
 from faultline.wc_client.hosts import JobHosts
 from provision.build.cache import DATA, PACKAGES
@@ -59,6 +60,7 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
 
     This needs a subprocess, because the engines' worker processes re-import the main module.
     """
+    options = {**options, "packages": local_packages.provide(options["app"], listener)}
     words = [] if listener.is_person else ["--json"]
     stdin = None  # inherit the terminal, so that the app can use a debugger
     if not fits_argument("\n".join(options["input"])):
@@ -67,12 +69,10 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     for name, value in options.items():
         for item in value if isinstance(value, list) else [value]:
             words += [] if item is None else [f"--{name.replace('_', '-')}={item}"]
-    # Set PYTHONPATH, because fab may be running from a subdirectory of an uninstalled checkout.
-    paths = os.pathsep.join(filter(None, (os.environ.get("PYTHONPATH"), str(PACKAGES))))
     done = subprocess.run(
         [sys.executable, "-P", "-m", "wc.mapreduce", *words],
         input=stdin,
-        env={**os.environ, "PYTHONPATH": paths, "PYTHONHASHSEED": "0"},
+        env=_environment(),
         stdout=None if listener.is_person else subprocess.PIPE,
         stderr=None if listener.out else subprocess.PIPE,
         text=True,
@@ -81,6 +81,19 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ou
     )
     answer: Output = json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
     return Result(answer, failed=(done.stderr or "")[-2000:], passed_on=done.returncode)
+
+
+def _environment() -> dict[str, str]:
+    """Return the environment variables for running an app with this copy of faultline."""
+    environment = {**os.environ, "PYTHONHASHSEED": "0"}
+    # PYTHONPATH would let a stray random.py in the checkout shadow the standard library, so it is
+    # only set if Python does not find this copy anyway.
+    probe = [sys.executable, "-P", "-c", "import wc; print(wc.__path__[0], end='')"]
+    found = subprocess.run(probe, capture_output=True, check=False).stdout
+    if not found or os.path.realpath(found) != bytes(PACKAGES / "wc"):
+        paths = (os.environ.get("PYTHONPATH"), str(PACKAGES))
+        environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+    return environment
 
 
 def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) -> Result[Output]:

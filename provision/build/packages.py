@@ -1,4 +1,4 @@
-"""Bundle the packages that are listed in a program's `pip` setting.
+"""Bundle the packages that are listed in the `pip` setting of a program or a map-reduce app.
 
 Each bundle targets a host's Python version and architecture. A list of requirements is resolved
 only once and its wheels are cached, so later runs install the same versions and work offline.
@@ -6,18 +6,25 @@ only once and its wheels are cached, so later runs install the same versions and
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
+import os
+import shlex
+import subprocess
+import sys
 import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from email import message_from_bytes
 from pathlib import Path
+from tempfile import NamedTemporaryFile
 
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from provision.build.cache import cache
-from provision.build.wheels import Bundle, Platform, download, runnable
+from provision.build.wheels import Bundle, Platform, WheelError, download, runnable
+from provision.system_programs import is_linux
 
 #: The name prefix for these bundles.
 PREFIX = "pip-"
@@ -34,6 +41,33 @@ def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
     content = runnable({path.name: path.read_bytes() for path in wheels})
     key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
     return Bundle(f"{PREFIX}{key}", content)
+
+
+def install_in_cache(requirements: Sequence[str], report: Callable[[str], None]) -> Path:
+    """Install ``requirements`` for this Python, and return their site-packages directory.
+
+    The directory is in faultline's cache, and later calls reuse it. ``report`` is called before
+    anything is downloaded. Raises WheelError or OSError on failure.
+    """
+    if not is_linux():
+        pip = shlex.join([sys.executable, "-m", "pip", "install", *requirements])
+        raise WheelError(f"Packages are only installed automatically on Linux. Run `{pip}`.")
+    platform = Platform(sys.version_info[:3], os.uname().machine)
+    key = hashlib.sha256(f"{sorted(requirements)}{platform}".encode()).hexdigest()[:16]
+    target = cache() / "packages" / key
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with target.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (target / ".complete").exists():
+            report(f"installing {', '.join(requirements)} in {target}")
+            with NamedTemporaryFile(dir=target.parent) as file:
+                file.write(bundle(requirements, platform).content)
+                file.flush()
+                command = [sys.executable, "-I", file.name, str(target)]
+                done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode:
+                raise WheelError(done.stderr.strip().rpartition("\n")[2])
+    return target / f"lib/python{_dotted(platform.python[:2])}/site-packages"
 
 
 def _wheels(requirements: list[str], platform: Platform) -> list[Path]:

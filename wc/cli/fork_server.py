@@ -47,7 +47,7 @@ if __name__ == "__main__":
         epilog="example: python -m wc.cli.fork_server --config etc/wc.json",
     )
     parser.add_argument("--config", required=True, help="Path to the host's wc.json.")
-    for module in ("file_commands", "replica_commands", "replica_progress"):
+    for module in ("file_commands", "replica_commands", "replica_progress", "task_commands"):
         importlib.import_module(f"wc.cli.{module}")
     main.parser()  # build the cached parser once, so that children inherit it
     serve(fork_client.socket_path(parser.parse_args().config))

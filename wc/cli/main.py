@@ -25,11 +25,19 @@ FILE_COMMANDS = (
 #: Commands for map-reduce jobs. All except expect-output read the task options (wc/jobs/tasks.py)
 #: from standard input.
 TASK_COMMANDS = {
+    "open-tasks": "Check the output and create the directory for intermediate files.",
     "begin-tasks": "Load an app and create the directory for its intermediate files.",
     "end-tasks": "Publish the output if requested, and print task statistics.",
     "clear-tasks": "Remove the intermediate files.",
     "expect-output": "Rerun all tasks in one process and print the SHA-256 of the output.",
     "digests": "Print the SHA-256 of each output part.",
+}
+#: Commands for a map-reduce job's app. All except platform read the task options too.
+APP_COMMANDS = {
+    "platform": "Print this host's Python version and architecture.",
+    "install-app": "Unpack an app's uploaded files and install its packages.",
+    "check-app": "Load an app and print which reader it uses.",
+    "save-app": "Keep an app's uploaded files and packages for `expect-output`.",
 }
 #: Other commands whose only options are --config and --job.
 SIMPLE_COMMANDS = {
@@ -144,7 +152,7 @@ def parser() -> argparse.ArgumentParser:
     merge.add_argument("--target", action="append", help="Merge into this replica (repeatable).")
     for sub in (save, merge):
         sub.add_argument("--job", default="", help="Job name (default: all jobs).")
-    for name, text in (SIMPLE_COMMANDS | TASK_COMMANDS).items():
+    for name, text in (SIMPLE_COMMANDS | TASK_COMMANDS | APP_COMMANDS).items():
         command(name, text)
     for name in ("watch", "work", "expect-output"):
         commands.choices[name].add_argument("--job", required=True, help="Job name.")
@@ -155,6 +163,7 @@ def main(argv: list[str] | None = None) -> int:
     options = parser().parse_args(argv)
     kind = "file" if options.command in FILE_COMMANDS else "replica"
     kind = "task" if options.command in TASK_COMMANDS else kind
+    kind = "app" if options.command in APP_COMMANDS else kind
     answers = importlib.import_module(f"wc.cli.{kind}_commands")
     try:
         answer = answers.ANSWERS[options.command](config.load(options.config), options)

@@ -5,10 +5,8 @@ from __future__ import annotations
 import argparse
 import os
 import shutil
-import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -16,64 +14,37 @@ import msgspec
 
 from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
+from wc.cli.app_commands import TaskRequest, check, discard_output, read_request, saved_app
 from wc.cli.file_commands import Answer
 from wc.cli.top import top
 from wc.core.config import Config
-from wc.core.messages import sentence
+from wc.inputs.expand import InputError
 from wc.inputs.split_reader import BadInput
-from wc.jobs.tasks import Tasks
-from wc.mapreduce import output, summary
-from wc.mapreduce.app import AppError
-from wc.mapreduce.app_output import STDERR, STDOUT, redirected
+from wc.jobs.shipment import Shipment
+from wc.mapreduce import chaining, output, summary
+from wc.mapreduce.errors import AppError
 from wc.mapreduce.job import Counters
 from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
-from wc.mapreduce.readers import SPLITTABLE
 
 #: Expected errors, which are printed without a traceback.
-EXPECTED_ERRORS = (AppError, BadInput, OSError, ValueError, LookupError, Unavailable)
+EXPECTED_ERRORS = (AppError, BadInput, InputError, OSError, ValueError, LookupError, Unavailable)
 
 
-class OutputRequest(msgspec.Struct):
-    """The request that map-reduce commands read from standard input.
-
-    ``publishes`` is True if the output is published by a host rather than by the controller.
-    ``job`` is the name of the job that runs the reduce tasks.
-    """
-
-    tasks: Tasks
-    publishes: bool
-    job: str = ""
-
-
-def _request() -> OutputRequest:
-    return msgspec.json.decode(sys.stdin.read(), type=OutputRequest)
-
-
-@contextmanager
-def _discard_output() -> Iterator[None]:
-    """Discard the app's output, because standard output is reserved for the JSON response."""
-    with open(os.devnull, "w") as null, redirected(null.fileno(), STDOUT, STDERR):
-        yield
+def _open(_: Config, __: argparse.Namespace) -> Answer:
+    """Prepare a job's directory, and replace any earlier output among its inputs with a glob."""
+    request = read_request()
+    return {"inputs": chaining.resolve(request.inputs), **_make_folder(request)}
 
 
 def _begin(_: Config, __: argparse.Namespace) -> Answer:
-    """Load the map-reduce app and create the directory for intermediate files.
+    """Check the app and prepare its directory in one step, as older controllers expect."""
+    request = read_request()
+    return {**check(request.tasks), **_make_folder(request)}
 
-    The response says which input reader the app uses. Its "known" field is true if the directory
-    already existed.
-    """
-    request = _request()
+
+def _make_folder(request: TaskRequest) -> Answer:
+    """Create the directory for intermediate files. "known" is true if it already existed."""
     job = job_of(request.tasks, {})
-    try:
-        with _discard_output():
-            reader = job.app.reader
-    except AppError as error:
-        if isinstance(error.__cause__, ImportError):
-            raise AppError(
-                f"{sentence(error)} If the app needs packages that are not installed on the "
-                "hosts, use a different --engine."
-            ) from None
-        raise
     if request.publishes:
         output.require_available(request.tasks.output)
     existed = job.folder.exists()
@@ -84,11 +55,13 @@ def _begin(_: Config, __: argparse.Namespace) -> Answer:
             f"{job.folder} already exists and is not a job directory. "
             "Choose a different --name or --folder."
         )
-    return {"reader": reader, "splittable": reader in SPLITTABLE, "known": existed}
+    if request.tasks.shipped:
+        request.tasks.uploads.mkdir(0o700, exist_ok=True)  # the originals may be private
+    return {"known": existed}
 
 
 def _end(cfg: Config, _: argparse.Namespace) -> Answer:
-    request = _request()
+    request = read_request()
     tasks, replicas = request.tasks, ReplicaSet(cfg, "driver")
     job, counted = job_of(tasks, {}), Counters()
     for name in (tasks.maps, request.job):
@@ -107,7 +80,7 @@ def _counters(replicas: ReplicaSet, name: str) -> Counters:
 
 
 def _clear(_: Config, __: argparse.Namespace) -> Answer:
-    _request().tasks.remove_files()
+    read_request().tasks.remove_files()
     return {}
 
 
@@ -125,24 +98,34 @@ def _expect(cfg: Config, options: argparse.Namespace) -> Iterator[Answer]:
     folder = parent / f"verify-{os.getpid()}"
     try:
         tasks = msgspec.structs.replace(tasks, folder=str(folder))
+        if tasks.shipped:
+            _restore(saved_app(cfg, options.job), Shipment(tasks.uploads))
         job, total = job_of(tasks, splits), len(splits) + tasks.reduces
         job.make_folder()
         work: list[tuple[Callable[[Any], object], str | int]] = [(job.map, name) for name in splits]
         work += [(job.reduce, number) for number in range(tasks.reduces)]
         for done, (run, task) in enumerate(work):
             yield {"done": done, "of": total}
-            with _discard_output():
+            with discard_output():
                 run(task)
         yield {"digests": output.digests(str(job.output))}
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
 
+def _restore(saved: Shipment, target: Shipment) -> None:
+    if not saved.path.is_dir():
+        raise LookupError("This host has no copy of the app's files, so it cannot rerun the job.")
+    saved.copy_to(target)
+    target.install()
+
+
 def _digests(_: Config, __: argparse.Namespace) -> Answer:
-    return output.digests(_request().tasks.output)
+    return output.digests(read_request().tasks.output)
 
 
 ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer | Iterator[Answer]]] = {
+    "open-tasks": _open,
     "begin-tasks": _begin,
     "end-tasks": _end,
     "clear-tasks": _clear,

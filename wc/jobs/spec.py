@@ -123,7 +123,8 @@ class JobSpec:
 
     def to_json(self) -> str:
         values = asdict(self)
-        values |= {name: msgspec.to_builtins(values[name]) for name in ("stream", "tasks")}
+        values["stream"] = msgspec.to_builtins(self.stream)
+        values["tasks"] = self.tasks and self.tasks.to_builtins()
         for name, default in NEWER_FIELDS.items():
             if values[name] == default:
                 del values[name]

@@ -10,9 +10,14 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from pathlib import Path
-from typing import Literal
+from typing import Any, Final, Literal
 
 import msgspec
+
+from wc.jobs.workspace import Workspace
+
+#: The version of new jobs. It must match wc.mapreduce.job.VERSION.
+VERSION: Final = 2
 
 
 class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -24,6 +29,9 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``maps``: in the reduce phase, the name of the job that ran the map tasks.
     - ``most_bad``: how many bad records each map task may skip.
     - ``seconds``: the time limit for each task.
+    - ``version``: the version of the rules for numbers, escapes and --arg (wc/mapreduce/job.py).
+    - ``workspace``: where the app runs. Each host adds the paths of any uploads.
+    - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
     """
 
     kind: Literal["map", "reduce"]
@@ -37,6 +45,24 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     maps: str = ""
     most_bad: int = 0
     seconds: float = 600.0
+    version: Literal[1, 2] = 1
+    workspace: Workspace = Workspace()
+    shipped: str = ""
+
+    @property
+    def uploads(self) -> Path:
+        """The directory with the app's files and packages (wc/jobs/shipment.py)."""
+        return Path(self.folder, f"app-{self.shipped}")
+
+    def to_builtins(self) -> dict[str, Any]:
+        """Return the options as JSON data.
+
+        Version 1 leaves out the newer fields, so older code accepts those jobs and rejects others.
+        """
+        values: dict[str, Any] = msgspec.to_builtins(self)
+        if self.version == 1:
+            del values["version"], values["workspace"], values["shipped"]
+        return values
 
     def remove_files(self) -> None:
         """Remove the intermediate files, and prevent running tasks from creating more."""

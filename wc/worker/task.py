@@ -124,6 +124,8 @@ class Task:
         process = _context.Process(
             target=task_process.run, args=(job, task, str(self._log), sender)
         )
+        # The first task starts the fork server, whose hash seed all tasks then share.
+        os.environ.update(PYTHONHASHSEED="0")
         process.start()
         sender.close()
         app = printable(self._tasks.app)

@@ -19,7 +19,7 @@ from multiprocessing.connection import Connection
 
 from wc.core.files.printable import printable
 from wc.inputs.split_reader import BadInput, InputChanged
-from wc.mapreduce.app import AppError
+from wc.mapreduce.errors import AppError
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.runs import DamagedRun
 

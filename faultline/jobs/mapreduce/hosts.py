@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import json
 
-import msgspec
-
 from faultline.wc_client.hosts import Answer, JobHosts
 from provision.connect.factory import capabilities
-from provision.inventory.model import Inventory
+from provision.inventory.model import Host, Inventory
 from wc.jobs.tasks import Tasks
 
 
@@ -17,14 +15,19 @@ def is_output_local(inventory: Inventory, output: str) -> bool:
     return capabilities(inventory).is_local and "://" not in output
 
 
-def ask(cluster: JobHosts, command: str, tasks: Tasks, job: str = "") -> Answer:
-    """Run a map-reduce command on the first host that responds.
+def ask(cluster: JobHosts, command: str, tasks: Tasks, **fields: object) -> Answer:
+    """Run a map-reduce command on the first host that responds. Raises HostError on failure."""
+    return cluster.first(
+        lambda host: ask_host(cluster, host, command, tasks, **fields), cluster.inventory.origins
+    )
 
-    ``job`` is the name of the job that runs the reduce tasks. Raises HostError on failure.
+
+def ask_host(cluster: JobHosts, host: Host, command: str, tasks: Tasks, **fields: object) -> Answer:
+    """Run a map-reduce command on a host. Raises HostError on failure.
+
+    ``fields`` are the optional fields of `TaskRequest` in wc/cli/app_commands.py.
     """
     publishes = not is_output_local(cluster.inventory, tasks.output)
-    text = json.dumps({"tasks": msgspec.to_builtins(tasks), "publishes": publishes, "job": job})
-    answer: Answer = cluster.first(
-        lambda host: cluster.ask(host, command, stdin=text, timeout=None), cluster.inventory.origins
-    )
+    text = json.dumps({"tasks": tasks.to_builtins(), "publishes": publishes, **fields})
+    answer: Answer = cluster.ask(host, command, stdin=text, timeout=None)
     return answer

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
-import tokenize
+from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
 from faultline.jobs.mapreduce.hosts import is_output_local
 from faultline.jobs.planning import input_patterns
-from faultline.jobs.planning.specifying import require_valid_name
+from faultline.jobs.planning.deal_files import Row
+from faultline.jobs.planning.specifying import JobRequest, require_valid_name
 from faultline.jobs.state import job_names
 from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
@@ -25,7 +26,10 @@ from provision.inventory.units import (
 from provision.reporting.exit_codes import UsageError
 from wc.core.files.user_paths import absolute
 from wc.jobs.spec import NAME
-from wc.jobs.tasks import Tasks
+from wc.jobs.tasks import VERSION, Tasks
+from wc.jobs.workspace import Workspace
+from wc.mapreduce import errors
+from wc.mapreduce.loading.source import AppSource
 
 READER = one_of("lines", "numbered-lines", "file", "chunk", "fields")
 SECONDS = duration(0.1)
@@ -40,6 +44,7 @@ class MapReduceRequest:
     - ``is_new``: True if the name was generated, so no other job can be using it.
     - ``maps``: the approximate number of map tasks, or 0 to choose based on the number of workers.
     - ``speculate``: whether to run speculative copies of slow tasks.
+    - ``archive``, ``pip``: the files and packages that the app declares, if any.
     """
 
     name: str
@@ -48,6 +53,24 @@ class MapReduceRequest:
     maps: int
     speculate: bool
     tasks: Tasks
+    archive: bytes
+    pip: tuple[str, ...]
+
+    def phase(self, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> JobRequest:
+        """Return the request for the ordinary job that runs the map or the reduce tasks."""
+        return JobRequest(
+            input=self.input,
+            name=name,
+            tokenizer="whitespace",
+            encoding_errors="strict",
+            split_size=split,
+            shared=True,
+            speculate=self.speculate,
+            publish=0,
+            tasks=tasks,
+            rows=rows,
+            is_new=self.is_new,
+        )
 
 
 def request(
@@ -76,13 +99,14 @@ def request(
             "--engine cluster needs a shared file system to pass data from map tasks to reduce "
             "tasks, but these hosts do not have one. Use a different --engine."
         )
+    arguments = dict(argument.partition("=")[::2] for argument in listed(arg, None))
     try:
-        with tokenize.open(app) as file:
-            source = file.read()
-    except OSError as error:
-        raise UsageError(f"Cannot read --app {app}: {error.strerror}") from None
-    except (SyntaxError, UnicodeDecodeError) as error:
-        raise UsageError(f"--app {app} must be saved as UTF-8. Decoding failed: {error}") from None
+        source = AppSource.read(app)
+        archive = source.archive() if source.files else b""
+        workspace = Workspace(is_copy=True) if source.files else source.in_place(arguments)
+    except (errors.AppError, errors.UsageError) as error:
+        raise UsageError(str(error)) from None
+    declared = archive or "\n".join(source.pip).encode()  # the archive includes the app's pip list
     job_name = name or job_names.automatic("map-reduce")
     require_valid_name(job_name)
     if not NAME.fullmatch(f"{job_name}-map"):
@@ -96,19 +120,24 @@ def request(
         raise UsageError(f"--output must be an absolute path shared by all hosts, got {output}.")
     tasks = Tasks(
         kind="map",
-        app=str(Path(app)),
-        source=source,
-        arguments=dict(argument.partition("=")[::2] for argument in listed(arg, None)),
+        app=source.path,
+        source=source.text,
+        arguments=arguments,
         reader=READER.optional("--reader", reader, ""),
         reduces=count(1, 9999).optional("--reduces", reduces, 1),
         folder=_folder(inventory, os.fspath(folder or ""), output, job_name),
         output=output,
         most_bad=count().optional("--skip-bad-records", skip_bad_records, 0),
         seconds=SECONDS.optional("--task-timeout", task_timeout, TASK_SECONDS),
+        version=VERSION,
+        workspace=workspace,
+        shipped=hashlib.sha256(declared).hexdigest()[:16] if declared else "",
     )
     number = count(1, 100_000).optional("--maps", maps, 0)
     globs = input_patterns.joined(inputs)
-    return MapReduceRequest(job_name, not name, globs, number, not no_speculation, tasks)
+    return MapReduceRequest(
+        job_name, not name, globs, number, not no_speculation, tasks, archive, source.pip
+    )
 
 
 def _folder(inventory: Inventory, typed: TextOption, output: str, name: str) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from faultline.jobs.mapreduce import output
+from faultline.jobs.mapreduce import output, resuming, shipping
 from faultline.jobs.mapreduce.hosts import ask, is_output_local
 from faultline.jobs.mapreduce.request import MapReduceRequest
 from faultline.jobs.planning import specifying, submission
@@ -24,10 +24,10 @@ from faultline.jobs.progress import progress_bar, workers
 from faultline.jobs.progress.job_progress import Progress, follow
 from faultline.jobs.progress.job_results import figures, summary_lines
 from faultline.jobs.progress.recording import try_to_record
-from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.runs import recorded
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from provision.connect.contract import ConnectorError
 from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
@@ -55,13 +55,22 @@ def run(
     started or its output cannot be written. A failed request to a host raises HostError, and other
     local I/O failures raise OSError.
     """
-    start, tasks = time.monotonic(), request.tasks
-    here = is_output_local(cluster.inventory, request.tasks.output)
-    if here:
+    start = time.monotonic()
+    if is_output_local(cluster.inventory, request.tasks.output):
         output.require_available(Path(request.tasks.output))
-    app = ask(cluster, "begin-tasks", tasks)
-    tasks = replace(tasks, reader=app["reader"])
-    with _cleanup_on_error(cluster, request, resumed=app["known"]) as keep:
+    hosts = shipping.platforms(cluster)
+    existing = resuming.find(cluster, request)
+    tasks = resuming.tasks_for(request, existing) if existing else request.tasks
+    opened = ask(cluster, "open-tasks", tasks, inputs=request.input.split("\n"))
+    with _cleanup_on_error(cluster, request, resumed=opened["known"]) as keep:
+        if existing and not opened["known"]:
+            raise resuming.files_gone(existing.name)
+        if tasks.version == 1:
+            listener.warn(resuming.older_version_warning(request.name))
+        if tasks.shipped and not existing:
+            shipping.ship(cluster, request, hosts, listener)
+        app = shipping.check(cluster, tasks, hosts)
+        tasks = replace(tasks, reader=app["reader"])
 
         def follow_tasks(
             name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
@@ -70,24 +79,16 @@ def run(
                 keep()
                 begun()
 
-            options = _options(request, name, tasks, rows, split)
-            job = submission.start(cluster, options, began)
-            if job.attached and not app["known"]:
-                raise JobError(
-                    f"Job {job.name} already exists, but its intermediate files are gone. Choose "
-                    f"another --name, or run `fab delete-job --job {job.name}` first."
-                )
+            job = submission.start(cluster, request.phase(name, tasks, rows, split), began)
+            if job.attached and not opened["known"]:
+                raise resuming.files_gone(job.name)
             listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
             with listener.live(progress_bar.reporter) as report:
                 progress = follow(cluster, job.spec, report, is_new=not job.attached)
             _report_and_record(cluster, job, progress, listener)
             return job
 
-        existing = None if request.is_new else finding.find(cluster, request.name)
-        if existing:  # either our reduce job or an unrelated job with the same name
-            last = _options(request, request.name, replace(tasks, kind="reduce"), [], "auto")
-            specifying.require_same(last, existing)
-        rows = _inputs(cluster, request, listener)
+        rows = _inputs(cluster, opened["inputs"], listener)
         total = sum(map(size_of, rows))
         split = total // request.maps + 1 if request.maps else "auto"
         if not app["splittable"]:
@@ -100,17 +101,9 @@ def run(
         rows = [[f"{tasks.folder}/{name}", sizes.get(name, 0), 0, "none", True] for name in parts]
         tasks = replace(tasks, kind="reduce", maps=maps.name)
         reduces = follow_tasks(request.name, tasks, rows, "auto")
-        summary = ask(cluster, "end-tasks", tasks, reduces.name)
-        if here:
-            folder = Path(tasks.folder) / "output"
-            try:
-                output.fetch(folder, Path(request.tasks.output), tasks.reduces)
-            except OSError as error:
-                raise JobError(
-                    f"All tasks finished, but --output {request.tasks.output} could not be "
-                    f"written: {sentence(error)} Fix the problem, then run the same command with "
-                    f"--name {request.name} to get the output."
-                ) from error
+        if tasks.shipped:
+            shipping.save(cluster, reduces.spec, tasks, listener)
+        summary = _collect(cluster, tasks, reduces.name, request.name)
         ask(cluster, "clear-tasks", tasks)
     return {
         "job": reduces.name,
@@ -120,6 +113,26 @@ def run(
         "seconds": round(time.monotonic() - start, 3),
         **summary,
     }
+
+
+def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str) -> Answer:
+    """Write a finished job's output and return its statistics.
+
+    Raises ConnectorError if a host cannot write it, or JobError if the controller cannot.
+    """
+    folder = Path(tasks.folder) / "output"
+    try:
+        summary = ask(cluster, "end-tasks", tasks, job=job)
+        if is_output_local(cluster.inventory, tasks.output):
+            output.fetch(folder, Path(tasks.output), tasks.reduces)
+    except (HostError, OSError) as error:
+        failure = ConnectorError if isinstance(error, HostError) else JobError
+        raise failure(
+            f"All tasks finished, but --output {tasks.output} could not be written: "
+            f"{sentence(error)} The output is kept in {folder}. Fix the problem, then run the same "
+            f"command with --name {typed_name} to collect it."
+        ) from error
+    return summary
 
 
 @contextmanager
@@ -148,27 +161,9 @@ def _cleanup_on_error(
         raise
 
 
-def _inputs(cluster: JobHosts, request: MapReduceRequest, listener: Listener) -> list[Row]:
-    listings = plan(cluster, request.input, "whitespace", True, report=listener.say)
+def _inputs(cluster: JobHosts, globs: list[str], listener: Listener) -> list[Row]:
+    listings = plan(cluster, "\n".join(globs), "whitespace", True, report=listener.say)
     return [row for listing in listings.values() for row in listing]
-
-
-def _options(
-    request: MapReduceRequest, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
-) -> specifying.JobRequest:
-    return specifying.JobRequest(
-        input=request.input,
-        name=name,
-        tokenizer="whitespace",
-        encoding_errors="strict",
-        split_size=split,
-        shared=True,
-        speculate=request.speculate,
-        publish=0,
-        tasks=tasks,
-        rows=rows,
-        is_new=request.is_new,
-    )
 
 
 def _report_and_record(

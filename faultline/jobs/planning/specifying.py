@@ -112,7 +112,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
         spec.tasks
         and spec.tasks == replace(request.tasks, maps=request.tasks.maps or spec.tasks.maps)
     ):
-        differences.append("the app or its map-reduce options")
+        differences.append("the app, its files or its map-reduce options")
     if differences:
         name = spec.name
         remedy = f"run `fab delete-job --job {name}` first" if request.tasks else "add --replace"

@@ -1,0 +1,109 @@
+"""Send an app's files and packages to the hosts, and check that the hosts can run it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from faultline.jobs.mapreduce.hosts import ask_host
+from faultline.jobs.mapreduce.request import MapReduceRequest
+from faultline.jobs.state.job_names import JobError
+from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from provision.connect.contract import CommandFailed, ConnectionFailed
+from provision.connect.factory import capabilities
+from provision.inventory.model import Host
+from provision.reporting.formats import format_list
+from provision.reporting.result import Listener
+from wc.jobs.shipment import Shipment
+from wc.jobs.spec import JobSpec
+from wc.jobs.tasks import Tasks
+
+#: The Python version and architecture of each reachable host, by host name.
+Platforms = Mapping[str, Answer]
+
+
+def platforms(cluster: JobHosts) -> Platforms:
+    """Ask the hosts for their platforms, skipping any host that is down.
+
+    Raises HostError if no host responds, or if a host runs an older version of faultline.
+    """
+    answers = cluster.ask_each(cluster.inventory.hosts, "platform")
+    for answer in answers.values():
+        if isinstance(answer, HostError) and answer.is_outdated:
+            raise answer
+    return {name: answer for name, answer in answers.items() if not isinstance(answer, HostError)}
+
+
+def ship(
+    cluster: JobHosts, request: MapReduceRequest, hosts: Platforms, listener: Listener
+) -> None:
+    """Install the app in the job's shared directory, using one host for each platform.
+
+    Raises JobError if a package cannot be downloaded, or ConnectorError if a host fails.
+    """
+    # These imports are slow, and few apps need them.
+    from provision.build import packages  # noqa: PLC0415
+    from provision.build.wheels import Platform, WheelError  # noqa: PLC0415
+
+    shipment, wanted = Shipment(request.tasks.uploads), format_list(request.pip)
+    installers: dict[Path, Host] = {}
+    # Start with the oldest Python, because its packages also suit later patch releases.
+    for name in sorted(hosts, key=lambda name: hosts[name]["python"]):
+        installers.setdefault(shipment.bundle(**hosts[name]), cluster.inventory.host(name))
+    if request.archive:
+        _upload(cluster, next(iter(installers.values())), request.archive, shipment.archive)
+    for path, host in installers.items():
+        if request.pip:
+            listener.say(f"installing {wanted} for the hosts")
+            platform = Platform(tuple(hosts[host.name]["python"]), hosts[host.name]["machine"])
+            try:
+                bundle = packages.bundle(request.pip, platform)
+            except WheelError as error:
+                raise JobError(f"Cannot install {wanted} on {host.name}. {error}") from None
+            _upload(cluster, host, bundle.content, path)
+        ask_host(cluster, host, "install-app", request.tasks)
+
+
+def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
+    user = cluster.inventory.worker_user
+    try:
+        cluster.connector(host).put(content, str(path), user=user, timeout=None)
+    except CommandFailed as error:
+        raise HostError(
+            host.name,
+            f"Cannot upload the app to {path.parent} ({error.result.stderr.strip()}). Use --folder "
+            "to choose a shared directory with enough free space.",
+        ) from None
+
+
+def check(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> Answer:
+    """Load the app on the hosts, and return its "reader" and whether its input is "splittable".
+
+    Raises HostError if a reachable host cannot run the app.
+    """
+    chosen = [*map(cluster.inventory.host, hosts)]
+
+    def load(host: Host) -> Answer:
+        return ask_host(cluster, host, "check-app", tasks)
+
+    if capabilities(cluster.inventory).is_local:  # the hosts have the same user, files and Python
+        return cluster.first(load, chosen)
+    answers = cluster.on_all(load, chosen).values()
+    loaded = [answer for answer in answers if not isinstance(answer, HostError)]
+    for error in (answer for answer in answers if isinstance(answer, HostError)):
+        if not loaded or not isinstance(error.__cause__, ConnectionFailed):
+            raise error
+    return loaded[0]
+
+
+def save(cluster: JobHosts, spec: JobSpec, tasks: Tasks, listener: Listener) -> None:
+    """Keep the uploads with a finished job, so that `fab verify` can run the same app later."""
+    answers = cluster.on_all(
+        lambda host: ask_host(cluster, host, "save-app", tasks, job=spec.name),
+        cluster.origins(spec),
+    ).values()
+    if all(isinstance(answer, HostError) for answer in answers):
+        listener.warn(
+            "No host could keep a copy of the app's files, so `fab verify` cannot check this job. "
+            f"{next(iter(answers))}"
+        )

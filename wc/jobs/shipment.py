@@ -1,0 +1,87 @@
+"""The files and pip packages that the controller uploads for a map-reduce app.
+
+They are uploaded once, to the job's shared directory, so a host that joins late finds them too:
+
+    files.tar           the app and the files that it declares
+    files/              the unpacked archive, which is the app's working directory
+    3.11-x86_64.pyz     the packages for one platform (provision/build/packages.py)
+    3.11-x86_64/        the environment that they are installed in
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from wc.core.files import atomic_file
+from wc.core.files.archive import unpack
+from wc.jobs.workspace import Workspace
+
+
+@dataclass(frozen=True)
+class Shipment:
+    """A directory with an app's uploads."""
+
+    path: Path
+
+    @property
+    def archive(self) -> Path:
+        return self.path / "files.tar"
+
+    def bundle(self, python: Sequence[int], machine: str) -> Path:
+        """Return the path of the packages for a Python version and an architecture."""
+        return self.path / f"{python[0]}.{python[1]}-{machine}.pyz"
+
+    @property
+    def _own_bundle(self) -> Path:
+        return self.bundle(sys.version_info[:2], os.uname().machine)
+
+    def locate(self, workspace: Workspace) -> Workspace:
+        """Return ``workspace`` with the paths of the files and packages for this host."""
+        if workspace.is_copy:
+            workspace = replace(workspace, directory=str(self.path / "files"))
+        packages = self._own_bundle.with_suffix("").glob("lib/*/site-packages")
+        return replace(workspace, packages=str(next(packages, "")))
+
+    def install(self) -> None:
+        """Unpack the files and install the packages for this host's platform.
+
+        Raises OSError on failure.
+        """
+        files, bundle = self.path / "files", self._own_bundle
+        if self.archive.exists() and not files.exists():
+            unfinished = self.path / f"files-{os.urandom(4).hex()}"
+            unfinished.mkdir()
+            unpack(self.archive.read_bytes(), unfinished)
+            unfinished.rename(files)
+        if bundle.exists():
+            command = [sys.executable, "-I", str(bundle), str(bundle.with_suffix(""))]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode:
+                reason = done.stderr.strip().rpartition("\n")[2]
+                raise OSError(f"Cannot install the app's packages in {self.path}: {reason}")
+
+    def sync(self) -> None:
+        """Flush everything to disk, so that no task reads a truncated file after a power cut."""
+        for path in (*self.path.rglob("*"), self.path, self.path.parent):
+            if not path.is_symlink():
+                descriptor = os.open(path, os.O_RDONLY)
+                try:
+                    os.fsync(descriptor)
+                finally:
+                    os.close(descriptor)
+
+    def copy_to(self, target: Shipment) -> None:
+        """Copy the uploads that this host can install. Raises OSError on failure."""
+        uploads = {self.archive, self._own_bundle}.intersection(self.path.iterdir())
+        atomic_file.make_folder(target.path)
+        for path in uploads:
+            with path.open("rb") as source, atomic_file.replacing(target.path / path.name) as copy:
+                shutil.copyfileobj(source, copy, 1 << 20)
