@@ -1,13 +1,14 @@
 """Entry point for `faultline` and `python -m faultline`, which work from any directory."""
 
-from __future__ import annotations
-
 import sys
 
-from provision.build.extras import install_command
+from faultline.imports import installed_first
 
 
 def main() -> None:
+    sys.path[:] = installed_first()
+    from provision.build.extras import install_command  # noqa: PLC0415 - needs the new path
+
     try:
         from faultline.program import run  # noqa: PLC0415 - needs the optional "control" extra
     except ModuleNotFoundError as error:

@@ -29,6 +29,7 @@ from faultline.api import COMMANDS, GROUPS
 from faultline.dispatch.command_line import marked, task_of, unmarked
 from faultline.dispatch.core_cluster import commands_of
 from faultline.dispatch.usage_errors import explain
+from faultline.imports import InstalledFirst
 from faultline.tasks.options import flag, kind_of
 from provision.build.cache import DATA, IN_CHECKOUT, version
 from provision.reporting import output
@@ -109,9 +110,11 @@ class Program(main.Fab):  # type: ignore[misc]
             raise Exit(code=_refuse("Unexpected arguments after '--'.", as_json=False))
         for ours, group in groups or [(False, [])]:
             if ours:
-                Executor(self.collection, self.config, self.core).execute(*group)
+                with InstalledFirst():
+                    Executor(self.collection, self.config, self.core).execute(*group)
             else:
-                from faultline.dispatch import connection  # noqa: PLC0415 - our commands do not need it
+                with InstalledFirst():
+                    from faultline.dispatch import connection  # noqa: PLC0415 - rarely needed
 
                 connection.Executor(self.collection, self.config, self.core).execute(*group)
 

@@ -183,8 +183,8 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
         "python3": f"command -v python3 || [ -n {python} ]",
         # Don't report a missing Python as outdated too.
         "python3.11": f"! command -v python3 || [ -n {python} ]",
-        "venv": f"{python} -c 'import ensurepip'",
-        "Python.h": f"{python} -c 'import sysconfig;"
+        "venv": f"{python} -I -c 'import ensurepip'",
+        "Python.h": f"{python} -I -c 'import sysconfig;"
         ' open(sysconfig.get_path("include") + "/Python.h")\'',
     }
     tests = ((name, special.get(name, f"command -v {name}")) for name in names)

@@ -113,7 +113,7 @@ make_environment() {
     local python stamp group missing=no pinned=provision/build/requirements.txt
     if [ ! -x .venv/bin/python ]; then
         python=$(find_python)
-        "$python" -m venv --clear .venv
+        "$python" -P -m venv --clear .venv
     fi
     stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
     [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes extras that were not requested.
@@ -124,14 +124,14 @@ make_environment() {
     say "Installing faultline into $project/.venv (this takes about a minute)"
     [ -x .venv/bin/fab ] || rm -f .venv/made-*
     # Environments created by uv do not include pip.
-    .venv/bin/python -c 'import pip' 2>/dev/null || .venv/bin/python -m ensurepip >/dev/null
+    .venv/bin/python -P -c 'import pip' 2>/dev/null || .venv/bin/python -P -m ensurepip >/dev/null
     # Pin shared dependencies to the versions that the hosts use.
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
     # The tests use their own bytecode cache, and compiling their dependencies would double the
     # installation time.
     local compile=--compile IFS=,
     [ "$*" = control ] || compile=--no-compile
-    .venv/bin/python -m pip install --quiet --disable-pip-version-check "$compile" \
+    .venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
         --editable ".[$*]" -c .venv/constraints.txt
     for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
 }

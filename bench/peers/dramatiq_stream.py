@@ -33,7 +33,7 @@ if SOCKET in os.environ:
 def work(socket: str, workers: int) -> list[Any]:
     _join(socket)
     module = Path(__file__)
-    command = [sys.executable, "-m", "dramatiq", module.stem, "--threads", "1"]
+    command = [sys.executable, "-P", "-m", "dramatiq", module.stem, "--threads", "1"]
     return [
         subprocess.Popen(
             [*command, "--processes", str(workers), "--path", str(module.parent)],

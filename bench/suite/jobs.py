@@ -195,7 +195,7 @@ class Jobs:
         """
         host = self._inventory.replicas[0]
         folder = self._inventory.folder(host)
-        words = [f"{folder}/env/bin/python", "-c", program.read_text(), f"{folder}/etc/wc.json"]
+        words = [f"{folder}/env/bin/python", "-Pc", program.read_text(), f"{folder}/etc/wc.json"]
         command, user = shlex.join([*words, *arguments]), self._inventory.worker_user
         with connect(self._inventory, host) as connector:
             out = connector.run(command, user=user, timeout=2 * LIMIT_SECONDS).stdout

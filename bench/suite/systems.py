@@ -110,7 +110,9 @@ def run(peer: Peer, corpus: Corpus, workers: int = 2, *, memory: bool = False) -
     """Run a competing system on a corpus. Failures are recorded in the result, not raised."""
     command = [sys.executable, str(PEERS / f"{peer.script}.py"), "--workers", str(workers)]
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-    result, out = time_command([*command, f"@{corpus.listing}"], memory=memory, env=environment)
+    command.append(f"@{corpus.listing}")
+    # The processes that Dask and Spark start import modules from the working directory.
+    result, out = time_command(command, memory=memory, env=environment, cwd=PEERS)
     if not result.error:
         result.answer = json.loads(out.splitlines()[-1])
     return result
@@ -131,7 +133,7 @@ def gnu_sort(corpus: Corpus, memory: int) -> RunResult:
 def _write(command: list[str]) -> RunResult:
     """Time a command that accepts --output, and hash the lines it writes."""
     with folder() as made:
-        result, _ = time_command([*command, "--output", str(made / "part-0")])
+        result, _ = time_command([*command, "--output", str(made / "part-0")], cwd=PEERS)
         result.answer = {} if result.error else lines_digest(made)
     return result
 

@@ -29,15 +29,14 @@ from faultline.dispatch.command_line import parse
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults import table
 from faultline.faults.kind import ANY, HOST
+from faultline.imports import PREAMBLE
 from faultline.tasks.options import flag
-from provision.build.cache import PACKAGES
 from provision.inventory.units import listed
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.output import ProgramName
 
-_START = f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); import faultline.__main__ as program"
 #: Commands run in a subprocess, so the page shows the same output as a terminal would.
-PROGRAM = (sys.executable, "-P", "-c", f"{_START}; program.main()")
+PROGRAM = (sys.executable, "-P", "-c", f"{PREAMBLE} from faultline.__main__ import main; main()")
 PAGE = Path(__file__).with_name("page")
 KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 #: Buttons can only inject and heal faults, start jobs and run read repair.

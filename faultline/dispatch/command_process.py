@@ -13,8 +13,8 @@ import sys
 import threading
 from contextlib import suppress
 
+from faultline.imports import PREAMBLE
 from faultline.tasks.command import Options, Reply
-from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory import renaming
 from provision.reporting.exit_codes import CommandError
@@ -23,9 +23,8 @@ from provision.reporting.exit_codes import CommandError
 #: may have turned warnings into errors.
 PYTHON = (sys.executable, "-P", "-W", "ignore::DeprecationWarning")
 SERVER = (
-    f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
-    " from faultline.api import COMMANDS; from faultline.dispatch.command_server import main;"
-    " main(int(sys.argv[1]), COMMANDS)"
+    f"{PREAMBLE} from faultline.api import COMMANDS;"
+    " from faultline.dispatch.command_server import main; main(int(sys.argv[1]), COMMANDS)"
 )
 
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from faultline.experiments.model import Experiment, declared
+from faultline.imports import installed_first
 from provision.reporting.exit_codes import CommandError, UsageError
 from provision.user_files.text_file import read_text
 
@@ -26,6 +27,7 @@ def load(path: str) -> Experiment:
     sys.path.insert(0, str(Path(path).absolute().parent))
     with errors_of(path):
         exec(compile(read_text(path), path, "exec"), names)  # noqa: S102 - the user's own program
+    sys.path[:] = installed_first()  # the libraries that draw the charts are not imported yet
     found = declared(names)
     if len(found) != 1:
         raise UsageError(

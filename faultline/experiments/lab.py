@@ -229,8 +229,9 @@ class LabCluster(Bed):
         The run is invalid if its output differs from that of an earlier run on the same files.
         """
         began = time.monotonic()
-        command = [sys.executable, str(DATA / "labs" / name), *arguments, pattern]
-        printed = subprocess.check_output(command)
+        command = [sys.executable, str(DATA / "labs" / name), *arguments, str(Path.cwd() / pattern)]
+        # Unless it forks, multiprocessing imports modules from the working directory.
+        printed = subprocess.check_output(command, cwd=DATA / "labs")
         seconds = time.monotonic() - began
         self.compared = True
         if self._printed.setdefault(pattern, printed) != printed:

@@ -84,6 +84,7 @@ def run(
 def _bwrap_command(submission: Path, data: Path, task: Task, environment: Environment) -> list[str]:
     command = ["bwrap", "--die-with-parent", "--new-session", "--hostname", "lab", "--clearenv"]
     command += [f"--unshare-{what}" for what in ("pid", "net", "ipc", "uts")]
+    command += ["--chdir", "/"]  # the working directory may be mounted too, such as /usr/src/app
     command += ["--cap-drop", "ALL"]
     for name in CAPABILITIES:
         command += ["--cap-add", f"CAP_{name}"]

@@ -106,7 +106,7 @@ def _probe(python: str) -> dict[str, Any]:
             f"Cannot find {python}. Set --python to a Python executable, such as venv/bin/python."
         )
     try:
-        found: dict[str, Any] = json.loads(_run([os.path.abspath(path), "-sc", _PROBE]).stdout)
+        found: dict[str, Any] = json.loads(_run([os.path.abspath(path), "-Ic", _PROBE]).stdout)
     except (OSError, ValueError):
         raise UsageError(f"--python must point to Python 3.8 or later, got {python}.") from None
     return found
@@ -156,11 +156,11 @@ def _install(python: str, folder: Path, wanted: list[str]) -> str:
     own = str(folder / "bin/python")
     # Debian's Python may not include pip, so use ours if the interpreter is the same.
     is_ours = python == os.path.realpath(sys.executable)
-    pip = [sys.executable, "-m", "pip", "--python", own] if is_ours else [own, "-m", "pip"]
+    pip = [sys.executable, "-Pm", "pip", "--python", own] if is_ours else [own, "-Im", "pip"]
     pip += ["install", "--quiet", "--disable-pip-version-check"]
     pip += ["--prefer-binary", "--only-binary=pandas,numpy"]
     options = ["--without-pip"] if is_ours else []
-    done = _run([python, "-m", "venv", *options, str(folder)])
+    done = _run([python, "-Im", "venv", *options, str(folder)])
     if not done.returncode:
         done = _run([*pip, *wanted])
     if not done.returncode and () < _numbers(_probe(own)["pandas"]) < PANDAS_FOR_NUMPY_2:

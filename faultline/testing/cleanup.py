@@ -16,8 +16,8 @@ from pathlib import Path
 import toml
 
 from faultline.dispatch.temporary_cluster import destroy
+from faultline.imports import PREAMBLE
 from faultline.testing.locks import Lock, lock_path, try_lock
-from provision.build.cache import PACKAGES
 from provision.inventory.model import Inventory, load
 from provision.reporting.exit_codes import CommandError
 
@@ -25,10 +25,7 @@ from provision.reporting.exit_codes import CommandError
 COPY = ".copy"
 #: The watchdog retries, because a command that pytest started may still be shutting down.
 ATTEMPTS = 10
-WATCHDOG = (
-    f"import sys; sys.path.insert(0, {str(PACKAGES)!r}); sys.stdin.read();"
-    f" from {__name__} import take_over; take_over(sys.argv[1:])"
-)
+WATCHDOG = f"{PREAMBLE} sys.stdin.read(); from {__name__} import take_over; take_over(sys.argv[1:])"
 
 
 @contextmanager

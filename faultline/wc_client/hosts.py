@@ -151,7 +151,7 @@ class JobHosts(Hosts):
 
     def _command(self, host: Host, *words: str) -> str:
         folder = self.inventory.folder(host)
-        program = [f"{folder}/env/bin/python", "-m", "wc", words[0]]
+        program = [f"{folder}/env/bin/python", "-P", "-m", "wc", words[0]]
         line = shlex.join([*program, "--config", f"{folder}/etc/wc.json", *words[1:]])
         user = self.inventory.worker_user
         is_provisioned = f"[ -x {program[0]} ] && id {shlex.quote(user)} >/dev/null 2>&1"

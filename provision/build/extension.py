@@ -77,7 +77,7 @@ def kernel_sources() -> list[Path]:
 def _compile(target: Path) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-        command = [sys.executable, str(DATA / "setup.py"), "--quiet", "build_ext"]
+        command = [sys.executable, "-P", str(DATA / "setup.py"), "--quiet", "build_ext"]
         command += ["--build-lib", f"{folder}/lib", "--build-temp", f"{folder}/temp"]
         try:
             done = subprocess.run(

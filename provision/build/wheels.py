@@ -169,7 +169,7 @@ def download(requirements: str, version: str, machine: str, folder: Path, *flags
     folder.parent.mkdir(parents=True, exist_ok=True)
     staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
     options = [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
-    command = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
+    command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
     command += [f"--dest={staging}", f"--python-version={version}", "--implementation=cp"]
     command += [*flags, "--disable-pip-version-check", f"--requirement={staging / LOCK.name}"]
     try:

@@ -21,7 +21,7 @@ NAMESPACES = Path("/run/netns")
 LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
 #: Python code that joins the user's namespaces and then executes its arguments.
 JOIN = (
-    f"import os, sys; sys.path.insert(0, {str(Path(__file__).parents[2])!r});"
+    f"import os, sys; sys.path.append({str(Path(__file__).parents[2])!r});"
     " from provision import own_namespaces; own_namespaces.enter();"
     " os.execvp(sys.argv[1], sys.argv[1:])"
 )

@@ -272,14 +272,14 @@ class Site:
         if self.is_raft:
             yield Command(
                 "join the Raft cluster and load its function library",
-                f"{self.folder}/env/bin/python -m wc.cli.raft_admin load"
+                f"{self.folder}/env/bin/python -P -m wc.cli.raft_admin load"
                 f" --config {self.folder}/etc/wc.json --wait {JOIN_SECONDS}"
                 f" || {{ tail -n 5 {self.folder}/log/redis.log >&2; exit 1; }}",
             )
             return
         yield Command(
             "load the function library into Redis",
-            f"{self.folder}/env/bin/python -m wc.cli.redis_admin load"
+            f"{self.folder}/env/bin/python -P -m wc.cli.redis_admin load"
             f" --config {self.folder}/etc/wc.json --wait {REDIS_WAIT_SECONDS}"
             f" || {redis_failure(self.folder)}",
         )
@@ -308,7 +308,7 @@ class Site:
 
     def _redis_admin(self, action: str) -> str:
         return (
-            f"{self.folder}/env/bin/python -m wc.cli.redis_admin {action}"
+            f"{self.folder}/env/bin/python -P -m wc.cli.redis_admin {action}"
             f" --config {self.folder}/etc/wc.json --durability {self.inventory.redis.durability}"
             f" --wait {REDIS_WAIT_SECONDS}"
         )

@@ -5,7 +5,7 @@ than forked, because storage clients are not fork-safe. Each helper reads its fi
 writes its counts to stdout and reports progress on stderr. If the parent dies, the broken pipe
 makes the helper exit.
 
-Remote files are downloaded with wc/inputs/storage.py, which the workers also use.
+Remote files are downloaded with wc/inputs/storage/, which the workers also use.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def _helper(
     with TemporaryFile(dir=folder) as request, TemporaryFile(dir=folder) as table:
         request.write(json.dumps([share, tokenizer, errors, str(folder)]).encode())
         request.seek(0)
-        command = [sys.executable, "-m", __name__]
+        command = [sys.executable, "-P", "-m", __name__]
         helper = subprocess.Popen(command, stdin=request, stdout=table, stderr=subprocess.PIPE)
         try:
             yield helper, table

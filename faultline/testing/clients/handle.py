@@ -15,15 +15,12 @@ from pathlib import Path
 
 from faultline.faults.targets import Target
 from faultline.history.recording import clock
+from faultline.imports import PREAMBLE
 from faultline.testing.clients.process import LEFT_LOOP, Host, Shared
 from provision.agent.faults.clients import MARKER
-from provision.build.cache import PACKAGES
 from provision.connect.unnamed_file import unnamed_file
 
-START = (
-    f"import sys; sys.path.insert(0, {str(PACKAGES)!r});"
-    " from faultline.testing.clients.parent import main; main()"
-)
+START = f"{PREAMBLE} from faultline.testing.clients.parent import main; main()"
 #: The final stage, which a client reaches by exiting.
 ENDED = LEFT_LOOP + 1
 #: The polling interval, and how long to wait for a hung client's stack trace.

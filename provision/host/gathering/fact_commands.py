@@ -126,7 +126,7 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         ),
         Fact(
             "library",
-            f"{python} -m {server_commands.admin(inventory)} check --config {etc}/wc.json"
+            f"{python} -P -m {server_commands.admin(inventory)} check --config {etc}/wc.json"
             + ("" if server_commands.is_raft(inventory) else f" --redis-config {etc}/redis.conf"),
             facts.library,
         ),
