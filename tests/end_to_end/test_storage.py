@@ -141,6 +141,12 @@ def test_map_reduce_from_a_store_into_it(stored: tuple[TestCluster, Store], tmp_
     app = CHECKOUT / "apps/sort.py"
     given = ("--engine", "cluster", "--app", str(app), "--reduces", "2", "--name", "mr-stored")
     given = (*given, "--input", "s3://data/in/*", "--output", "s3://data/out")
+    # If the upload fails, expect the same command to finish it later.
+    store.put({"data/out/part-00001": b"from another job"})
+    failed = cluster.json("map-reduce", *given, code=2)["error"]["message"]
+    assert "part-00001" in failed
+    assert "--name mr-stored" in failed
+    store.put({"data/out/part-00001": b""})
     answer = cluster.json("map-reduce", *given)
     assert answer["lines"] == 30
     found = store.ask({}, "data/out")
