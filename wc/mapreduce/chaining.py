@@ -11,6 +11,7 @@ from wc.core.files.printable import printable
 from wc.core.files.user_paths import is_literal, unescape
 from wc.inputs import storage
 from wc.inputs.expand import InputError
+from wc.inputs.storage import listing
 from wc.mapreduce.output import PART, SUCCESS
 
 
@@ -48,10 +49,7 @@ def _is_output(pattern: str) -> bool:
 def _names_in(directory: str) -> list[str]:
     """List a directory. Errors are ignored here, and reported when the pattern is expanded."""
     with suppress(OSError):
-        if not storage.is_url(directory):
-            return os.listdir(directory)
-        system, path = storage.filesystem(directory.rstrip("/"))
-        with storage.translate_errors(directory):
-            children = system.ls(path, detail=False)
-        return [child.rpartition("/")[2] for child in children if child != path]
+        return (
+            list(listing.names(directory)) if storage.is_url(directory) else os.listdir(directory)
+        )
     return []

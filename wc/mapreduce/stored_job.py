@@ -20,6 +20,7 @@ from typing import Any, cast
 
 from wc.core.messages import sentence
 from wc.inputs import storage
+from wc.inputs.storage import writing
 from wc.mapreduce import runs
 from wc.mapreduce.job import Counters, MapReduceJob
 from wc.mapreduce.output import PART
@@ -41,9 +42,7 @@ class StoredJob(MapReduceJob):
 
     def problem(self) -> str:
         try:
-            with TemporaryDirectory() as directory:
-                Path(directory, "probe").touch()
-                self._upload(Path(directory), "probe")
+            writing.upload(b"", f"{self.url}/probe")
             storage.status(f"{self.url}/probe")
         except OSError as error:
             return (
@@ -57,7 +56,7 @@ class StoredJob(MapReduceJob):
     ) -> Counters:
         with self._on_worker() as job:
             counted = job.map(name, again=again, on_file=on_file)
-            self._upload(job.folder, name)
+            writing.upload(job.folder / name, f"{self.url}/{name}")
         return counted
 
     def reduce(self, number: int) -> Counters:
@@ -66,7 +65,8 @@ class StoredJob(MapReduceJob):
                 list(pool.map(lambda task: self._fetch_run(task, number, job.folder), self.splits))
             counted = job.reduce(number)
             for directory in ("output", "notes"):
-                self._upload(job.folder, f"{directory}/{PART.format(number)}")
+                name = f"{directory}/{PART.format(number)}"
+                writing.upload(job.folder / name, f"{self.url}/{name}")
         return counted
 
     def fetch(self, names: Iterable[str]) -> None:
@@ -93,11 +93,6 @@ class StoredJob(MapReduceJob):
             vars(job)["app"] = self.app  # Do not load the app again.
             job.make_folder()
             yield job
-
-    def _upload(self, directory: Path, name: str) -> None:
-        system, path = storage.filesystem(f"{self.url}/{name}")
-        with storage.translate_errors(self.url):
-            system.put_file(str(directory / name), path)
 
     def _fetch_run(self, task: str, number: int, directory: Path) -> None:
         """Download one reduce task's share of a map task's output.
