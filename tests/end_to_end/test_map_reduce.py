@@ -253,3 +253,21 @@ def test_a_cancelled_job_leaves_nothing(cluster: TestCluster, folder: Path) -> N
     ended(process, 2)
     until(lambda: all(one.info["cmdline"] != program for one in process_iter(["cmdline"])))
     assert ".mr-gone" not in jobs_on_disk(cluster)
+
+
+def test_output_can_be_collected_after_a_refused_upload(cluster: TestCluster, folder: Path) -> None:
+    # Given a destination that stops accepting files while the job runs
+    folder.chmod(0o777)
+    output = folder / "out"
+    (folder / "in").write_text(str(output))
+    (folder / "app.py").write_text(
+        "import os\ndef map(place, path):\n    os.makedirs(path, exist_ok=True)\n"
+        "    os.chmod(path, 0o555)\n    yield 'a', 1\ndef reduce(key, values): return values\n"
+    )
+    given = ["--engine", "cluster", "--app", f"{folder}/app.py", "--input", f"{folder}/in"]
+    given += ["--output", f"file://{output}", "--name", "mr-upload", "--no-speculation"]
+    # Expect the error to say how to collect the output, and that command to work
+    assert "--name mr-upload" in cluster.json("map-reduce", *given, code=2)["error"]["message"]
+    output.rmdir()
+    cluster.fab("map-reduce", *given)
+    assert parts(output) == {"_SUCCESS": b"", "part-00000": b"a\t1\n"}
