@@ -18,6 +18,8 @@ from typing import Any
 from wc.mapreduce.errors import UsageError
 
 CONNECT_SECONDS = STOP_SECONDS = 30
+#: Separates the startup log from the app's output, which is shown to the user.
+STARTED = "faultline: the driver has started"
 SETTINGS = {
     "spark.app.name": "faultline",
     "spark.ui.showConsoleProgress": "false",
@@ -43,15 +45,16 @@ class Output(Thread):
     def __init__(self, descriptor: int) -> None:
         super().__init__(daemon=True)
         self._descriptor = descriptor
-        self.is_shown, self.hidden = False, ""
+        self.hidden = ""
 
     def run(self) -> None:
         with open(self._descriptor, errors="replace") as pipe:
             for line in pipe:
-                if self.is_shown:
-                    print(line, end="", file=sys.stderr, flush=True)
-                else:
-                    self.hidden += line
+                if STARTED in line:
+                    break
+                self.hidden += line
+            for line in pipe:
+                print(line, end="", file=sys.stderr, flush=True)
 
 
 @contextmanager
@@ -76,7 +79,8 @@ def connect(master: str) -> Iterator[Any]:
             ) from None
         if signal.getsignal(signal.SIGINT) is not on_interrupt:
             signal.signal(signal.SIGINT, on_interrupt)  # PySpark's handler is not reentrant.
-        output.is_shown = is_local(master)
+        if is_local(master):
+            gateway.jvm.System.err.println(STARTED)
         yield context
 
 
