@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import sys
 
-from wc.cli import fork_client
+from wc.cli import fork_client, hash_seed
 from wc.core.versions import controller_mismatch
 
 
@@ -15,6 +14,8 @@ def main(arguments: list[str]) -> int:
         return 1
     code = fork_client.run(arguments)
     if code is None:
+        if arguments and arguments[0] in hash_seed.COMMANDS:
+            hash_seed.restart_with_fixed_seed()
         # This import takes longer than most commands, so defer it until it is needed.
         from wc.cli.main import main as run_here  # noqa: PLC0415
 
@@ -23,8 +24,4 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    runs_app = len(sys.argv) > 1 and sys.argv[1] in fork_client.RUN_APPS
-    if runs_app and sys.flags.hash_randomization:
-        command = [sys.executable, "-P", "-m", "wc", *sys.argv[1:]]
-        os.execve(sys.executable, command, {**os.environ, "PYTHONHASHSEED": "0"})  # noqa: S606
     sys.exit(main(sys.argv[1:]))

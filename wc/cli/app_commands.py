@@ -1,19 +1,16 @@
-"""The `python -m wc` commands that install and check a map-reduce app.
-
-This module does not import the Redis client, because `check-app` starts in a new interpreter.
-"""
+"""The `python -m wc` commands that install and check a map-reduce app."""
 
 from __future__ import annotations
 
 import argparse
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
 
 import msgspec
 
+from wc.cli.file_commands import Answer
 from wc.core.config import Config
 from wc.jobs.shipment import Shipment
 from wc.jobs.tasks import Tasks
@@ -21,8 +18,6 @@ from wc.mapreduce.app_output import STDERR, STDOUT, redirected
 from wc.mapreduce.errors import AppError
 from wc.mapreduce.on_cluster import job_of
 from wc.mapreduce.readers import SPLITTABLE
-
-Answer = Mapping[str, Any]
 
 #: Expected errors, which are printed without a traceback.
 EXPECTED_ERRORS = (AppError, OSError, ValueError)

@@ -18,8 +18,6 @@ from wc.core.versions import FORMAT
 NAME = ".commands"
 #: How long to wait for the server, which may be paused, before running the command without it.
 GREETING_SECONDS = 2.0
-#: Commands that run a map-reduce app. They need a fixed hash seed, which the server does not have.
-RUN_APPS = ("check-app", "begin-tasks", "expect-output")
 
 
 def socket_path(config: str) -> str:
@@ -46,7 +44,7 @@ def begin(words: list[str], files: Sequence[int], identity: bytes) -> socket.soc
     socket receives the exit code as a single byte, or EOF if the command is killed. Closing the
     socket kills the command.
     """
-    if "--config" not in words[:-1] or words[0] in RUN_APPS:
+    if "--config" not in words[:-1]:
         return None
     path = socket_path(words[words.index("--config") + 1])
     line = "\0".join(words).encode(errors="surrogateescape")

@@ -13,7 +13,7 @@ import signal
 import socket
 from contextlib import suppress
 
-from wc.cli import fork_client, main
+from wc.cli import fork_client, hash_seed, main
 from wc.core import forks
 
 #: Maximum number of pending connections.
@@ -40,6 +40,7 @@ def _run(line: bytes) -> int:
 
 
 if __name__ == "__main__":
+    hash_seed.restart_with_fixed_seed()  # a new interpreter for each app check would add 0.1 s
     parser = argparse.ArgumentParser(
         prog="python -m wc.cli.fork_server",
         description=__doc__,

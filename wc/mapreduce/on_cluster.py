@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from wc.backends.replica_set import ReplicaSet
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment
+from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import Tasks
 from wc.mapreduce.job import MapReduceJob
-
-if TYPE_CHECKING:  # slow to import
-    from wc.backends.replica_set import ReplicaSet
-    from wc.jobs.spec import JobSpec
 
 
 def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> MapReduceJob:
