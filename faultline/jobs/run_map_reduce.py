@@ -58,7 +58,7 @@ def app_file(typed: str) -> str:
 def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Output]:
     """Run an app locally with `python -m wc.mapreduce`.
 
-    This needs a subprocess, because the engines' worker processes re-import the main module.
+    This needs a subprocess, because an app has its own hash seed, directory and imports.
     """
     options = {**options, "packages": local_packages.provide(options["app"], listener)}
     words = [] if listener.is_person else ["--json"]

@@ -16,7 +16,8 @@ import msgspec
 
 from wc.jobs.workspace import Workspace
 
-#: The version of new jobs. It must match wc.mapreduce.job.VERSION.
+#: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
+#: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
 VERSION: Final = 2
 
 
@@ -29,7 +30,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``maps``: in the reduce phase, the name of the job that ran the map tasks.
     - ``most_bad``: how many bad records each map task may skip.
     - ``seconds``: the time limit for each task.
-    - ``version``: the version of the rules for numbers, escapes and --arg (wc/mapreduce/job.py).
+    - ``version``: the version of the rules for numbers, escapes and --arg.
     - ``workspace``: where the app runs. Each host adds the paths of any uploads.
     - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
     """

@@ -15,6 +15,7 @@ they can run on any machine and more than once.
 
 from __future__ import annotations
 
+import re
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -32,6 +33,8 @@ Function = Callable[[Any, Any], Iterable[Any]]
 PLAIN = frozenset((str, bytes, int, float))
 #: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.
 FAILURES = (Exception, SystemExit)
+#: How Python's messages refer to the iterators that we pass to an app.
+ITERATOR_TYPE = re.compile(r"""['"](map|list_iterator|tuple_iterator)['"]""")
 
 
 @dataclass(frozen=True)
@@ -127,12 +130,23 @@ def describe(error: BaseException) -> str:
     """Format an app's exception, adding a remedy for the common mistakes."""
     text = ": ".join(filter(None, (type(error).__name__, str(error))))
     if isinstance(error, SystemExit):
-        return f"{text.rstrip('.')}. An app must not exit. To skip a record, return from map()."
+        return (
+            f"{text.rstrip('.')}. An app must not exit. To skip a record, return from map(). To "
+            "take options, define `arguments`."
+        )
+    if isinstance(error, TypeError) and ITERATOR_TYPE.search(text):
+        return (
+            f"{text}. reduce() and combine() take a key and an iterator over its values. Use "
+            "`list(values)` if you need a list."
+        )
     if isinstance(error, ModuleNotFoundError):
         return (
             f"{text} in {sys.executable}. Declare your own modules in the app with "
             "`files = [...]`, and packages with `pip = [...]`."
         )
     if isinstance(error, FileNotFoundError | PermissionError):
-        return f"{text}. If the file belongs to the app, declare it with `files = [...]`."
+        return (
+            f"{text}. If the file belongs to the app, declare it with `files = [...]`. Otherwise, "
+            "use an absolute path that every worker can read."
+        )
     return text

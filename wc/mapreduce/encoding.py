@@ -98,9 +98,11 @@ def plain(value: Any) -> Any:
     for kind in kinds:
         if isinstance(value, kind):
             return kind(value)
+    hint = "Convert it first, for example with int(), tuple() or json.dumps()."
+    if value is None:
+        hint = "Use the empty tuple () instead."
     raise NotEncodable(
-        f"{value!r} is of type {type(value).__name__}, but keys and values must be {NAMES}. "
-        "Convert it first, for example with int(), str() or tuple()."
+        f"{value!r} is of type {type(value).__name__}, but keys and values must be {NAMES}. {hint}"
     )
 
 

@@ -31,6 +31,7 @@ from wc.core.files import atomic_file, json_lines
 from wc.core.messages import sentence
 from wc.inputs import storage
 from wc.jobs.manifests.splits import SharedSplit, Split
+from wc.jobs.tasks import VERSION
 from wc.jobs.workspace import Workspace
 from wc.mapreduce import runs
 from wc.mapreduce.app import FAILURES, App
@@ -50,9 +51,6 @@ Counters = Counter[str]
 SKIPPED_PREFIX = "left out: "
 #: How many map tasks a reduce task may rerun to replace missing or corrupt files.
 MAX_RERUNS = 1000
-#: All of a job's tasks must follow the same rules, even across an upgrade. Version 1 keeps ints and
-#: floats apart, does not escape backslashes, and applies arguments after the app has been loaded.
-VERSION = 2
 
 
 @dataclass(frozen=True)
@@ -63,6 +61,7 @@ class MapReduceJob:
     - ``source``: the app's source code.
     - ``splits``: the input splits, keyed by map task name.
     - ``most_bad``: how many bad records each map task may skip.
+    - ``version``: the version of the rules that the tasks follow (wc/jobs/tasks.py).
     """
 
     app_path: str

@@ -6,13 +6,13 @@ task must produce identical output.
 
 from __future__ import annotations
 
-import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO
+from zlib import crc32
 
 from wc.mapreduce import runs
 from wc.mapreduce.app import App
@@ -36,11 +36,6 @@ ORDERED = ({int}, {str}, {bytes})
 #: The key 4.0 is stored as 4, so that the two are grouped together. To restore the float, the group
 #: starts with an extra value that consists of this prefix and the key's typed form.
 TYPED_KEY = b"\0"
-
-
-def partition_of(key: bytes, reduces: int) -> int:
-    """Return the index of the reduce task for an encoded key. This is stable across processes."""
-    return zlib.crc32(key) % reduces
 
 
 class MapOutput:
@@ -157,9 +152,10 @@ class MapOutput:
         """Yield the sorted pairs for each reduce task in turn."""
         parts: list[list[tuple[bytes, Any]]] = [[] for _ in range(self._reduces)]
         pairs: Mapping[str | bytes, Any] = self._sums if self._app.adds else self._groups
+        reduces = self._reduces
         for name, values in pairs.items():
             key = encode_typed(name) if isinstance(name, str) else name
-            parts[partition_of(key, self._reduces)].append((key, values))
+            parts[crc32(key) % reduces].append((key, values))  # stable across processes
         for part in parts:
             part.sort(key=itemgetter(0))
             yield self._encoded(part)
@@ -171,6 +167,7 @@ class MapOutput:
         sum`.
         """
         adds, encode, typed_keys = self._app.adds, self._encode, self._typed_keys
+        last, encoded = None, b""
         for key, values in part:
             if typed_keys and key in typed_keys:
                 yield key, TYPED_KEY + typed_keys[key]
@@ -178,7 +175,9 @@ class MapOutput:
                 if adds:
                     yield key, encode_typed(values)
                 elif len(values) == 1:
-                    yield key, encode(values[0])
+                    if values[0] is not last:  # Many keys may share one value, such as a path.
+                        last, encoded = values[0], encode(values[0])
+                    yield key, encoded
                 else:
                     for value in sorted(map(encode, values)):
                         yield key, value

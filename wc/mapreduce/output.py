@@ -26,7 +26,7 @@ from wc.inputs.storage import listing, writing
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
-#: Temporary files that a job may have been unable to delete (see wc/mapreduce/stored_job.py).
+#: Temporary files that a job may have been unable to delete.
 LEFTOVER = re.compile(f"{writing.PROBE}|_temporary-[0-9a-f]+")
 
 

@@ -21,15 +21,18 @@ def line(key: Any, value: Any) -> bytes:
     """Format a line of output. Raises UnicodeEncodeError if a string is not valid Unicode."""
     texts: tuple[str, ...]
     if type(key) is str and type(value) is int:  # Use fast paths for the most common types.
+        if key.isalnum():
+            return f"{key}\t{value}\n".encode()
         texts = (key, str(value))
     elif type(key) is str and type(value) is tuple and set(map(type, value)) == {str}:
         texts = (key, *value)
     else:
         texts = fields(key) + fields(value)
-    joined = "".join(texts)
-    if "\\" in joined or not joined.isprintable():
-        texts = tuple(_SPECIAL.sub(_escape, text) for text in texts)
-    return "\t".join(texts).encode() + b"\n"
+    row = "\t".join(texts)
+    is_simple = "\\" not in row and "\n" not in row and "\r" not in row and "\0" not in row
+    if not (is_simple and row.isascii() and row.count("\t") < len(texts)):
+        row = "\t".join([_SPECIAL.sub(_escape, text) for text in texts])
+    return f"{row}\n".encode()
 
 
 def raw_line(key: Any, value: Any) -> bytes:

@@ -11,7 +11,7 @@ import struct
 import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from pathlib import Path
 from typing import BinaryIO
 
@@ -138,12 +138,12 @@ def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
             break
         path = folder / f"merged-{number}"
         with path.open("wb") as file:
-            write(file, [_merge(runs[:MAX_RUNS])])
+            write(file, [chain.from_iterable(_merge(runs[:MAX_RUNS]))])
         runs = [*runs[MAX_RUNS:], read(path, 0)]
-    yield from _merge(runs)
+    return chain.from_iterable(_merge(runs))
 
 
-def _merge(runs: Iterable[Blocks]) -> Iterator[Pair]:
+def _merge(runs: Iterable[Blocks]) -> Blocks:
     """Merge sorted runs a block at a time. This is four times as fast as heapq.merge.
 
     Each round compares the last pair in each run's current block and uses the smallest as a cutoff.
@@ -160,5 +160,5 @@ def _merge(runs: Iterable[Blocks]) -> Iterator[Pair]:
             if left := block[cut:] or next(run, []):
                 rest.append((left, run))
         ready.sort()
-        yield from ready
+        yield ready
         heads = rest

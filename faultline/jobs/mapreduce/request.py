@@ -27,7 +27,6 @@ from provision.reporting.exit_codes import UsageError
 from wc.core.files.user_paths import absolute
 from wc.jobs.spec import NAME
 from wc.jobs.tasks import VERSION, Tasks
-from wc.jobs.workspace import Workspace
 from wc.mapreduce import errors
 from wc.mapreduce.loading.source import AppSource
 
@@ -103,7 +102,7 @@ def request(
     try:
         source = AppSource.read(app)
         archive = source.archive() if source.files else b""
-        workspace = Workspace(is_copy=True) if source.files else source.in_place(arguments)
+        workspace = source.workspace(arguments)
     except (errors.AppError, errors.UsageError) as error:
         raise UsageError(str(error)) from None
     declared = archive or "\n".join(source.pip).encode()  # the archive includes the app's pip list

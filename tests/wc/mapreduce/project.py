@@ -3,7 +3,7 @@
 import json
 from contextlib import chdir
 
-from wc.mapreduce.command import main
+from wc.mapreduce.standalone.command import main
 
 MAP = "def map(place, line):\n    yield line, 1\n"
 REDUCE = "def reduce(key, values):\n    yield sum(values)\n"

@@ -134,6 +134,11 @@ def test_jobs_share_a_long_lived_cluster(cluster: Cluster, tmp_path: Path) -> No
     assert "exit code 3 while running map task 0" in cluster.finish("exits", 1)
     cluster.finish("lower")
     cluster.finish("empty")
+    # Expect a task that fails only once to be retried.
+    marker = repr(str(tmp_path / "failed"))
+    once = f"lambda word: word if os.path.exists({marker}) else os.mkdir({marker})"
+    cluster.submit("retried", *write_app(tmp_path / "retried", once, "a\n"))
+    cluster.finish("retried")
     (tmp_path / "upper/resume").touch()
     cluster.finish("upper")
     assert (tmp_path / "lower/lower/part-00000").read_text() == "ab!\t1\n"

@@ -63,6 +63,17 @@ def test_returning_a_collection_works(tmp_path, result):
     assert run(tmp_path, source) == "a\t1\nb\t2\n"
 
 
+def test_the_builtin_map_still_works(tmp_path):
+    source = f"{MAP}def reduce(key, values): yield ','.join(map(str, values))"
+    assert run(tmp_path, source, text="a\na\n") == "a\t1,1\n"
+
+
+def test_an_ambiguous_path_in_an_argument_is_refused(tmp_path):
+    write(tmp_path, {"stop": "mine", "src/stop": "default"})
+    source = f"files = ['stop']\narguments = dict(stop='')\n{MAP}{REDUCE}"
+    assert "absolute" in run(tmp_path, source, "--arg", "stop=stop", app="src/app.py", code=2)
+
+
 def test_a_two_letter_string_is_not_a_pair(tmp_path):
     source = "def map(place, line): yield line\ndef reduce(key, values): yield from values"
     assert "yield key, value" in run(tmp_path, source, text="NY\n", code=1)
@@ -138,7 +149,7 @@ def test_a_worker_does_not_run_without_an_undeclared_file(tmp_path):
     text = "from pathlib import Path\nSTOP = (Path(__file__).parent / 'data' / 'stop').exists()\n"
     write(tmp_path, {"app.py": text + MAP + REDUCE, "data/stop": ""})
     app = AppSource.read(f"{tmp_path}/app.py")
-    job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.in_place({}))
+    job = MapReduceJob(app.path, app.text, {}, "", {}, 1, tmp_path, workspace=app.workspace({}))
     # If the worker does not have the file, expect to be told how to declare it
     (tmp_path / "data/stop").unlink()
     with environment.restored():

@@ -8,14 +8,12 @@ obstore still signs the requests, so every kind of credentials works.
 from __future__ import annotations
 
 import os
-import ssl
 from collections.abc import Iterator
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
 from typing import Any
 from urllib.parse import quote, unquote_plus, urlencode
-from xml.etree import ElementTree
 
 from wc.inputs.storage.errors import S3, is_anonymous, translate_errors
 
@@ -77,8 +75,10 @@ def _listing_url(bucket: str, query: str) -> str:
     return url.partition("#")[0]
 
 
-def _download(url: str) -> ElementTree.Element:
-    requests = import_module("requests")
+def _download(url: str) -> Any:
+    """Fetch an XML document and return its root element."""
+    # These are slow to import, and rarely needed.
+    requests, ssl, xml = map(import_module, ("requests", "ssl", "xml.etree.ElementTree"))
     retry = requests.adapters.Retry(
         5, backoff_factor=0.2, status_forcelist=(429, 500, 502, 503, 504), raise_on_status=False
     )
@@ -98,4 +98,4 @@ def _download(url: str) -> ElementTree.Element:
             ) from None
     if not response.ok:  # use obstore's wording, which translate_errors understands
         raise OSError(f"status code: {response.status_code} {response.reason}: {response.text}")
-    return ElementTree.fromstring(response.content)  # noqa: S314
+    return xml.fromstring(response.content)

@@ -76,7 +76,7 @@ class Pool:
     - ``code``: the directory that contains `wc` or, on a remote worker, an archive (shipping.py).
     - ``directory``: where to unpack the archive. Several pools can share it.
     - ``worker``: the worker's name, for use in messages.
-    - ``attempts``: how many times to try a task whose process dies.
+    - ``attempts``: how many times to try a failing task, in case the cause is temporary.
     """
 
     def __init__(
@@ -99,9 +99,11 @@ class Pool:
             except OSError as error:
                 return self._worker, "unusable", f"Starting a task process failed: {error}"
             outcome, value = child.call((request, self._root if self._archive else "", sys.path))
-            if outcome != "exited":
+            if outcome in ("result", "unusable"):
                 self._idle.append(child)
                 break
+            with self._lock:
+                child.kill()  # The failed attempt may have left state behind in the app.
         return self._worker, outcome, value
 
     def close(self) -> None:

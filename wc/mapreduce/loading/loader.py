@@ -8,7 +8,8 @@ import sys
 from collections.abc import Mapping
 from importlib.util import find_spec
 from pathlib import Path
-from types import ModuleType
+from types import FunctionType, ModuleType
+from typing import Any
 
 from wc.core.files.printable import printable
 from wc.jobs.workspace import Workspace
@@ -52,10 +53,23 @@ def load(
     for name, function in functions.items():
         if function is not sum:
             functions[name] = returns.checked(name, function, source.text, locations)
+    _keep_builtin_map(module)
     reader = reader or getattr(module, "reader", DEFAULT_READER)
     if reader not in READERS:
         raise AppError(f"{path}: The reader must be one of {', '.join(READERS)}, got {reader!r}.")
     return App(locations, reader, functions, getattr(module, "escape", True) is not False)
+
+
+def _keep_builtin_map(module: ModuleType) -> None:
+    """Make `map(str, values)` work in an app, although its own map() hides the built-in."""
+    own = module.map
+
+    def either(*args: Any, **kwargs: Any) -> Any:
+        return (map if args and callable(args[0]) else own)(*args, **kwargs)
+
+    if isinstance(own, FunctionType):
+        either.__dict__ = own.__dict__  # Apps may store data in function attributes.
+        vars(module)["map"] = either
 
 
 def _check_arguments(path: str, arguments: Mapping[str, str], defaults: object) -> None:

@@ -12,8 +12,10 @@ from pathlib import Path
 
 from wc.mapreduce.loading.imports import imported
 
+#: Functions that find nothing, rather than fail, if a directory is missing.
+SEARCHES = frozenset(("glob", "iglob", "rglob", "walk"))
 #: An app's strings are only treated as file names if it also uses one of these names.
-FILE_ACCESS = frozenset(("__file__", "open", "Path", "exists", "isfile", "glob", "iglob"))
+FILE_ACCESS = SEARCHES | {"__file__", "open", "Path", "exists", "isfile"}
 
 
 def modules(tree: ast.Module, app: str, directories: Sequence[str]) -> dict[str, Path]:
@@ -43,14 +45,14 @@ def mentioned(
     names = {getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes}
     paths = set(map(str, own))
     if names & FILE_ACCESS:
-        strings = {*arguments, *filter(None, map(_as_path, nodes))}
-        for string in strings:
-            if os.path.isabs(string) or ".." in string or "\0" in string:
+        exists = os.path.exists if names & SEARCHES else os.path.isfile
+        for string in {*arguments, *map(_as_path, nodes)}:
+            if not string.strip("./") or os.path.isabs(string) or ".." in string or "\0" in string:
                 continue
-            is_glob = "*." in string and names & {"glob", "iglob"}
+            is_glob = "*." in string and names & SEARCHES
             for directory in directories:
                 matches = glob.glob(string, root_dir=directory) if is_glob else [string]
-                paths.update(filter(os.path.isfile, (f"{directory}/{name}" for name in matches)))
+                paths.update(filter(exists, (f"{directory}/{name}" for name in matches)))
     return sorted(set(map(os.path.normpath, paths)) - {app})
 
 

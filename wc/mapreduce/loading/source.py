@@ -9,6 +9,7 @@ The lists must be literals, because the app may not be able to run until they ha
 from __future__ import annotations
 
 import ast
+import filecmp
 import os
 import re
 import symtable
@@ -73,9 +74,23 @@ class AppSource:
         except (archive.ArchiveError, OSError) as error:
             raise AppError(f"Cannot copy the files of {printable(self.path)}. {error}") from None
 
-    def in_place(self, arguments: Mapping[str, str]) -> Workspace:
-        """Return the workspace for running the app in the current directory, without a copy."""
+    def workspace(self, arguments: Mapping[str, str]) -> Workspace:
+        """Return the app's workspace. If it is a copy, the caller must add the directory.
+
+        Raises UsageError if a relative path in ``arguments`` would refer to the wrong file.
+        """
         directories = [os.getcwd(), os.path.dirname(self.path)]
+        if self.files:
+            for name, value in arguments.items():
+                here, beside = (os.path.join(directory, value) for directory in directories)
+                if all(map(os.path.isfile, (here, beside))) and not filecmp.cmp(
+                    here, beside, False
+                ):
+                    raise UsageError(
+                        f"--arg {name}={value} could mean {here} or {beside}. Use an absolute "
+                        "path, or run the command in the app's directory."
+                    )
+            return Workspace(is_copy=True)
         mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
         return Workspace(directories[0], undeclared=tuple(mentioned))
 
@@ -109,6 +124,8 @@ class AppSource:
 
     def _check_files(self, names: tuple[str, ...]) -> None:
         app = Path(self.path)
+        if any("*" in name for name in names):
+            raise ValueError("`files` does not support wildcards. List the directory instead.")
         for path in archive.members(names, app.parent, "app"):
             is_listed_module = path != app and path.name in names and path.suffix == ".py"
             if is_listed_module and path.stem in {"wc", *sys.stdlib_module_names}:

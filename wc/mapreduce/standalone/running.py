@@ -20,8 +20,8 @@ from wc.mapreduce.engines.base import Engine
 from wc.mapreduce.errors import UsageError
 from wc.mapreduce.job import Counters, MapReduceJob
 from wc.mapreduce.output import PART, publish, require_available
-from wc.mapreduce.planning import plan
-from wc.mapreduce.stored_job import StoredJob
+from wc.mapreduce.standalone.planning import plan
+from wc.mapreduce.standalone.stored_job import StoredJob
 
 
 def run(options: argparse.Namespace) -> dict[str, Any]:

@@ -20,7 +20,6 @@ from wc.inputs.expand import expand_all
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.small_files import group_small_files
 from wc.jobs.manifests.splits import Split
-from wc.jobs.workspace import Workspace
 from wc.mapreduce import chaining
 from wc.mapreduce.errors import UsageError
 from wc.mapreduce.job import MapReduceJob
@@ -45,12 +44,11 @@ def plan(options: argparse.Namespace, cleanup: ExitStack) -> MapReduceJob:
     output = Path(options.output).absolute()
     parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
     folder = Path(parent).resolve() / f".{output.name}.{os.getpid()}"
-    if source.files:
+    workspace = source.workspace(arguments)
+    if workspace.is_copy:
         copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))
         archive.unpack(source.archive(), Path(copy))
-        workspace = Workspace(copy, is_copy=True)
-    else:
-        workspace = source.in_place(arguments)
+        workspace = msgspec.structs.replace(workspace, directory=copy)
     workspace = msgspec.structs.replace(workspace, packages=options.packages or "")
     job = MapReduceJob(
         source.path, source.text, arguments, options.reader, {}, options.reduces, folder,

@@ -17,8 +17,8 @@ from wc.mapreduce.app_output import STDERR, STDOUT, redirected
 from wc.mapreduce.engines import ENGINES
 from wc.mapreduce.errors import AppError, UsageError
 from wc.mapreduce.readers import READERS
-from wc.mapreduce.running import run
 from wc.mapreduce.runs import DamagedRun
+from wc.mapreduce.standalone.running import run
 
 EXAMPLE = (
     "python -m wc.mapreduce --app apps/grep.py --arg pattern=whale --input '/data/*.txt' "
