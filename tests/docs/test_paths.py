@@ -31,6 +31,11 @@ PATH = re.compile(rf"(?<![\w./~-])(?:{'|'.join(FOLDERS)})/[\w./-]*")
 MODULE = re.compile(rf"(?<![\w./-])(?:{'|'.join(PACKAGES)})(?:\.[a-z_][a-z0-9_]*)+(?![\w/(])")
 SOURCE = re.compile(r"(?<![\w./-])[\w-]+\.(?:py|c|h|lua)\b")
 SOURCES = {path.name for folder in FOLDERS for path in (CHECKOUT / folder).rglob("*.*")}
+#: Files in the user's directory that the documents use as examples.
+USER_FILES = {
+    f"{name}.py"
+    for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
+}
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 #: A word like `inventory.toml` is a file, not a module.
 SUFFIXES = {"json", "toml", "log", "md", "py"}
@@ -63,7 +68,7 @@ def missing(text: str, document: Path) -> list[str]:
         paths = (p.rstrip(".") for p in PATH.findall(line) if "NAME" not in p)
         found += [p for p in paths if not (CHECKOUT / p).exists()]
         found += [name for name in MODULE.findall(line) if not is_module(name)]
-        found += [name for name in SOURCE.findall(line) if name not in SOURCES | {"fabfile.py"}]
+        found += [name for name in SOURCE.findall(line) if name not in SOURCES | USER_FILES]
         names = re.findall(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)", line)
         found += [f"fab {name}" for name in names if name not in TASKS | {"help"}]
     for target in LINK.findall(text):
