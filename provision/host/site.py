@@ -237,6 +237,11 @@ class Site:
         # If counting is off, the log may belong to a user program named redis.
         is_damaged = facts.damaged and self.counting
         if is_damaged and not facts.library.get("ping") and not self.is_raft:
+            # supervisord keeps retrying. An attempt that has opened the damaged data would still
+            # fail after the move, and the next attempt may be minutes away.
+            if facts.programs and REDIS in facts.programs:
+                yield supervision.kill(self.folder, REDIS)
+                facts = replace(facts, programs=facts.programs | {REDIS: "STOPPED"})
             saved = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
             yield from operations.quarantine_data(f"{self.folder}/redis/{saved}")
         yield from supervision.supervised(

@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from cgroups import processes
+from provision.agent.programs import supervisord
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.exclusive import cluster_lock
@@ -115,10 +117,20 @@ def test_what_is_gone_is_made_again(cluster: TestCluster) -> None:
     assert not [pid for pid in old.values() if Path(f"/proc/{pid}").exists()]
 
 
+def pause_next_attempt(directory: Path, name: str) -> None:
+    """Freeze a crashing program the next time that supervisord starts it."""
+
+    def is_paused() -> bool:
+        attempt = processes.look(supervisord.info(str(directory), name)["pid"])
+        attempt.send(signal.SIGSTOP)
+        return attempt.state == "T"
+
+    poll(is_paused)
+
+
 def test_damaged_data_of_redis_is_set_aside(cluster: TestCluster) -> None:
-    """Given checkpoints that Redis cannot read: h2's has tried to, h1's was stopped, and so has
-    not. Expect h2's kept under another name, though h1 fails and says to run it again, and then the
-    same there."""
+    """Redis has already failed to load its checkpoint on h2, so one run repairs that host. On h1,
+    Redis was stopped, so the first run only discovers the damage and the second one repairs it."""
     poll(lambda: cluster.all_run("h1") and cluster.all_run("h2"))
     stopped, tried = (cluster.folder(host) for host in ("h1", "h2"))
     redis = cluster.programs("h2")["redis"]
@@ -132,6 +144,8 @@ def test_damaged_data_of_redis_is_set_aside(cluster: TestCluster) -> None:
     assert [answer["hosts"][name]["failed"] for name in ("h1", "h2")] == [1, 0]
     said = answer["hosts"]["h1"]["error"]
     assert "damaged. Run `fab provision`" in said
+    # The repair must not depend on an attempt that started before the file was moved.
+    pause_next_attempt(stopped, "redis")
     cluster.fab("provision")
     for folder, content in ((stopped, b"no dump either"), (tried, b"no dump of anything")):
         (aside,) = (folder / "redis").glob("dump.rdb.damaged-*")

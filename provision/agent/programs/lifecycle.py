@@ -99,10 +99,10 @@ class RestartPrograms(Request[None]):
 
 
 class KillPrograms(Request[None]):
-    """Kill programs in preparation for a `RestartPrograms` request.
+    """Kill programs, and keep them down until another request starts them.
 
-    This is a separate request so that the programs are down on every host before any of them
-    restarts.
+    This is separate from `RestartPrograms` so that the programs can be down on every host before
+    any of them restarts.
     """
 
     names: Sequence[str]

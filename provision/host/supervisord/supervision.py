@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator
 
 from provision.agent.faults.engine import EndFaults
 from provision.agent.layout import EXTRA_WORKERS
-from provision.agent.programs.lifecycle import RestartPrograms, StartPrograms
+from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
 from provision.agent.programs.terminate import TerminateAll
 from provision.connect import agent
 from provision.host.actions import Action, Command, NoOp
@@ -47,6 +47,11 @@ def terminate(python: str, folder: str, users: list[str], *, now: bool = False) 
     """
     command, stdin = agent.with_own_copy(python, folder, TerminateAll(users=users, now=now))
     return Command(f"stop the processes in {folder}", command, stdin)
+
+
+def kill(folder: str, name: str) -> Command:
+    """Return a command that kills a program and keeps supervisord from restarting it."""
+    return Command(f"stop {name}", agent.shell_command(folder, KillPrograms(names=[name])))
 
 
 def supervised(
