@@ -130,31 +130,41 @@ class SentinelCluster(Cluster):
                 if dead and node not in self.held:
                     node.server = self.begin(node, "redis")
 
-    def primary(self) -> Node:
-        """The one whom the most Sentinels name."""
-        named = []
+    def sentinel_views(self) -> list[dict[str, Any]]:
+        """Return what each Sentinel reports about the primary."""
+        views = []
         for port in self.sentinel_ports:
             with redis.Redis(
                 port=port.number, username="peer", password=self.peer, protocol=2
             ) as client:
-                masters: Any = client.sentinel_masters()
-                named.append(masters[SERVICE]["port"])
+                views.append(client.sentinel_masters()[SERVICE])
+        return views
+
+    def primary(self) -> Node:
+        """Return the server that most Sentinels consider the primary."""
+        named = [view["port"] for view in self.sentinel_views()]
         return next(n for n in self.nodes if n.port == max(set(named), key=named.count))
 
     def others(self, primary: Node) -> list[Node]:
         return [node for node in self.nodes if node is not primary]
 
     def settled(self, seconds: float = SECONDS) -> Node:
-        """The primary, once both others follow it and every Sentinel names it."""
+        """Return the primary, once both replicas follow it and all Sentinels consider it healthy.
+
+        Sentinels reconnect only once per second, so they may still mark a server as down, or
+        replace it, after its replicas have synchronized.
+        """
 
         def check() -> Node | None:
-            primary = self.primary()
             try:
+                primary = self.primary()
                 info: Any = self.client(primary.name).info("replication")
+                views = {(view["port"], view["flags"]) for view in self.sentinel_views()}
             except redis.RedisError:
                 return None
             online = sum(info.get(f"slave{i}", {}).get("state") == "online" for i in range(2))
-            return primary if info["role"] == "master" and online == 2 else None
+            is_healthy = views == {(primary.port, "master")}
+            return primary if info["role"] == "master" and online == 2 and is_healthy else None
 
         found: Node = eventually(check, "a primary with two replicas", seconds)
         return found
