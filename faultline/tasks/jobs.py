@@ -265,7 +265,9 @@ class JobCommands(Commands):
         app: Annotated[
             File, "A Python file that defines map and reduce, or a built-in app such as wordcount."
         ] = None,
-        input: Annotated[Globs, "Input files, as a quoted glob. Can be repeated."] = (),
+        input: Annotated[
+            Globs, "Input files, as a quoted glob or an output directory. Can be repeated."
+        ] = (),
         output: Annotated[
             File, "A new output directory, or a URL such as s3://bucket/words."
         ] = None,
