@@ -180,9 +180,10 @@ VARIANTS = {
         (("worker.py", "while rds.is_pending():", "while True:"),),
         without=("config.json",),
     ),
-    # One commit at a time, few checkpoints, no restarts of its own: chance does not find it.
+    # This bug is hard to catch. Workers commit one at a time and are usually found on their last
+    # command, the client never restarts Redis, and every checkpoint is soon overwritten.
     "two-steps": Planted(
-        Expected("wrong", "more than once|did not count", "redis"),
+        Expected("wrong", "more than once", "redis"),
         (
             ("mylib.lua", ADDED_ONCE, "if redis.call('SISMEMBER', done, entry) == 0 then"),
             ("mylib.lua", ACKNOWLEDGE, ""),
@@ -193,10 +194,12 @@ VARIANTS = {
                 "with open(LIBRARY) as lock:\n"
                 "            fcntl.flock(lock, fcntl.LOCK_EX)\n"
                 f"            {COMMIT}\n"
+                "            time.sleep(0.03)\n"
                 f"            self.rds.eval({SECOND_STEP!r}, 2, IN, DONE, Worker.GROUP, entry)",
             ),
             ("mrds.py", RESTART, f"{RESTART}\n        return"),
-            ("checkpoint.py", "time.sleep(interval)", "time.sleep(5)"),
+            ("worker.py", WRITE, f"{WRITE}; time.sleep(0.2)"),
+            ("checkpoint.py", "time.sleep(interval)", "time.sleep(0.5)"),
         ),
     ),
     "no-checkpoints": Planted(

@@ -44,3 +44,5 @@ def test_a_change_gets_its_result_and_cause(data: Data, tmp_path: Path, name: st
     assert graded.words
     assert (graded.verdict.result, graded.words.result) == (expected.result, expected.words), graded
     assert re.search(expected.cause, graded.verdict.cause), graded
+    if name == "two-steps":  # Redis is rolled back to just after each step of the commit
+        assert [note.split()[-1] for note in graded.outcome.broken] == ["FCALL", "EVAL"]

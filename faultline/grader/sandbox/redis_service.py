@@ -5,6 +5,7 @@ Submissions control it through the `docker` and `systemctl` stand-ins in bin/.
 
 from __future__ import annotations
 
+import os
 import signal
 import socketserver
 import subprocess
@@ -97,6 +98,7 @@ class RedisService:
                 extra_groups=[],
                 cwd=FOLDER,
                 stdout=subprocess.DEVNULL,
+                process_group=0,
             )
             self.wait_for_response(START_SECONDS)
 
@@ -136,6 +138,10 @@ class RedisService:
                 except subprocess.TimeoutExpired:
                     self._process.kill()
                     self._process.wait()
+                # A background save would outlive a killed server and overwrite its checkpoint.
+                with suppress(ProcessLookupError):
+                    os.killpg(self._process.pid, signal.SIGKILL)
+                self._process = None
 
     def restart(self, number: signal.Signals = signal.SIGTERM) -> None:
         with self.lock:

@@ -6,6 +6,7 @@ import time
 from contextlib import suppress
 from signal import SIGKILL
 
+import psutil
 from redis.exceptions import ResponseError
 
 from faultline.grader.sandbox.redis_service import RedisService
@@ -46,18 +47,21 @@ class Rollback:
             self._await_checkpoint()
             if not (found := self._writes.stop_in_commit(client)):
                 return ""
-            stopped = [found]
+            paused = [found.worker]
             try:
                 if later:
                     found = self._writes.step(found) or found
                 if self._has_saved:
                     # The rollback makes this worker's entry pending again after it has moved on.
                     if reader := self._turns.stop_with_entry(client, skip=found.worker):
-                        stopped.append(reader)
-                    self._lose_work(*stopped)
+                        paused.append(reader.worker)
+                    parent = psutil.Process(client)
+                    paused.append(parent)
+                    parent.suspend()  # its next checkpoint would overwrite ours
+                    self._lose_work(found, reader)
                 self._redis.restart(SIGKILL)
             finally:
-                resume(one.worker for one in stopped)
+                resume(paused)
         if self._has_saved:
             return f"Redis killed and rolled back to just after a worker sent {found.command}"
         return "Redis killed"
@@ -77,22 +81,26 @@ class Rollback:
                 self.note_saves(*self._redis.saves())
                 self._waited += time.monotonic() - began
 
-    def _lose_work(self, *stopped: Stopped) -> None:
+    def _lose_work(self, writer: Stopped, reader: Stopped | None) -> None:
         """Make sure that some work will be lost when Redis is killed.
 
         This saves a checkpoint, then waits briefly for another file to be counted. Each paused
         worker is also allowed to send its next write now. Otherwise, that write would arrive after
         Redis restarts and complete the commit that we want to interrupt.
+
+        The writer goes last, so that any checkpoint that the submission saves in the meantime also
+        contains the unfinished commit.
         """
         saved, left = -1.0, 0
         until = time.monotonic() + 2 * HOLD_SECONDS
         while time.monotonic() < until:
-            if self._redis.checkpoint() != saved:  # the client also saves checkpoints
+            if self._redis.checkpoint() != saved:  # any process can save a checkpoint
                 with suppress(ResponseError):  # a save is already in progress
                     self._redis.client.save()
                     saved, left = self._redis.checkpoint(), self._redis.entries().left
-                    for one in stopped:
-                        self._writes.step(one)
+                    if reader:
+                        self._writes.step(reader)
             elif self._redis.entries().left < left:
-                return
+                break
             time.sleep(POLL_SECONDS)
+        self._writes.step(writer)

@@ -74,12 +74,12 @@ class Writes:
         Return None if no worker is committing.
         """
         writes = {*self._redis.client.acl_cat("write"), *SCRIPTS} - GET_ENTRY
-        readers: list[psutil.Process] = []
+        paused: list[psutil.Process] = []
         try:
             for tries_left in reversed(range(TRIES)):
                 with self.hold() as before:
-                    resume(readers)
-                    readers = []
+                    resume(paused)
+                    paused = []
                     workers = by_port(client)
                     until = time.monotonic() + HOLD_SECONDS
                     # Prefer workers that have not started committing. Any other worker might be on
@@ -99,13 +99,14 @@ class Writes:
                         workers[port].suspend()
                         self._record_command(port)
                         return Stopped(workers[port], port, held[port].upper())
-                    # A fast worker could otherwise read and commit a file between two tries.
-                    readers = [workers[port] for port in held if port not in commits]
-                    suspend(readers)
+                    # Allow each worker only one write per try. Otherwise, the next commit could
+                    # start between two tries, and we would miss its first command again.
+                    paused = [workers[port] for port in held]
+                    suspend(paused)
                 time.sleep(POLL_SECONDS)
             return None
         finally:
-            resume(readers)
+            resume(paused)
 
     def step(self, stopped: Stopped) -> Stopped | None:
         """Let a stopped worker send its next write, and stop it again.
