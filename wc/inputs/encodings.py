@@ -11,6 +11,15 @@ from wc.jobs.manifests.splits import Compression
 
 #: The UTF-8 byte order mark.
 MARK = b"\xef\xbb\xbf"
+#: The codec for each byte order mark. UTF-32 comes first, because its mark starts like UTF-16's.
+_MARKS = {
+    MARK: "",
+    b"\xff\xfe\0\0": "utf-32-le",
+    b"\0\0\xfe\xff": "utf-32-be",
+    b"\xff\xfe": "utf-16-le",
+    b"\xfe\xff": "utf-16-be",
+}
+MARK_BYTES = max(map(len, _MARKS))
 
 _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
     (re.compile(rb"\x1f\x8b"), "gzip"),
@@ -18,7 +27,7 @@ _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
     (re.compile(rb"\xfd7zXZ\x00"), "xz"),
     # A normal frame, or the skippable frame that pzstd writes first.
     (re.compile(rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"), "zstd"),
-    (re.compile(MARK), "mark"),
+    (re.compile(b"|".join(_MARKS)), "mark"),
 )
 
 
@@ -28,3 +37,14 @@ def compression(first: bytes) -> Compression:
     Returns "mark" for uncompressed text that starts with a byte order mark.
     """
     return next((kind for start, kind in _STARTS if start.match(first)), "none")
+
+
+def codec_of(first: bytes, encoding: str = "") -> tuple[str, int]:
+    """Return a file's codec ("" for UTF-8) and the length of its byte order mark.
+
+    ``first`` is the start of the decompressed file. A mark takes precedence over ``encoding``.
+    """
+    for mark, codec in _MARKS.items():
+        if first.startswith(mark):
+            return codec, len(mark)
+    return encoding, 0

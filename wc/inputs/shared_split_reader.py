@@ -11,20 +11,22 @@ from bisect import bisect_right
 from collections.abc import Generator, Iterator
 
 from wc.inputs.split_reader import PIECE_BYTES, InputChanged, require_unchanged
+from wc.inputs.transcoding import to_utf8
 from wc.jobs.manifests.splits import SharedFile, SharedSplit
 
 
 class SharedSplitReader(Iterator[bytes]):
     """Reads a split made of several small files, in chunks of about 256 KiB.
 
-    Each chunk contains only whole files. Iteration raises OSError if a file cannot be read, or
-    InputChanged if it has changed.
+    Each chunk contains only whole files, converted to UTF-8. Iteration raises OSError if a file
+    cannot be read, InputChanged if it has changed, or WrongEncoding if it cannot be converted.
     """
 
-    def __init__(self, split: SharedSplit) -> None:
+    def __init__(self, split: SharedSplit, encoding: str = "", errors: str = "strict") -> None:
         self.path = split.files[0].path
         """The most recently read file."""
         self._files = split.files
+        self._encoding, self._errors = encoding, errors
         self._starts: list[int] = []  # the stream offset of each file read so far
         self._pieces = self._read()
 
@@ -45,8 +47,11 @@ class SharedSplitReader(Iterator[bytes]):
         for file in self._files:
             self.path = file.path
             self._starts.append(read)
-            contents += (_content(file), b"\n")
-            read += file.size + 1
+            content = _content(file)
+            if self._encoding:
+                content = b"".join(to_utf8(file.path, [content], self._encoding, self._errors))
+            contents += (content, b"\n")
+            read += len(content) + 1
             if read - yielded >= PIECE_BYTES:
                 yield b"".join(contents)
                 contents.clear()

@@ -13,6 +13,7 @@ from functools import lru_cache
 
 import msgspec
 
+from wc.jobs.reading import Reading
 from wc.jobs.stream import Stream
 from wc.jobs.tasks import Tasks
 from wc.text import tokenizers
@@ -34,6 +35,9 @@ NEWER_FIELDS = {
     "rules": 1,
     "manual_repair": False,
     "compressed": False,
+    "encoding": "",
+    "column": "text",
+    "utf16": False,
 }
 
 #: The JSON types accepted for each field annotation.
@@ -71,6 +75,9 @@ class JobSpec:
     - ``rules``: the version of the tokenizer rules (wc/text/tokenizers.py).
     - ``manual_repair``: whether splits are copied or adopted only at the user's request.
     - ``compressed``: whether workers compress their deltas.
+    - ``encoding``, ``column``: see wc/jobs/reading.py.
+    - ``utf16``: whether the job started with UTF-16 or UTF-32 files. Its only purpose is to make
+      older versions, which would read them as UTF-8, reject the job.
     """
 
     name: str
@@ -93,6 +100,9 @@ class JobSpec:
     rules: int = 1
     manual_repair: bool = False
     compressed: bool = False
+    encoding: str = ""
+    column: str = "text"
+    utf16: bool = False
 
     def __post_init__(self) -> None:
         if not NAME.fullmatch(self.name):
@@ -120,6 +130,10 @@ class JobSpec:
     def rule(self) -> str:
         """The tokenizer's name with its version number, such as "letters-2"."""
         return self.tokenizer if self.rules == 1 else f"{self.tokenizer}-{self.rules}"
+
+    @property
+    def reading(self) -> Reading:
+        return Reading(self.rule, self.errors, self.encoding, self.column)
 
     def to_json(self) -> str:
         values = asdict(self)

@@ -1,45 +1,72 @@
-"""Guess the encoding of non-UTF-8 text so that error messages can suggest a conversion."""
+"""Validate the names of encodings, and guess a file's encoding for use in error messages."""
 
 from __future__ import annotations
 
+import codecs
+from functools import cache
 from importlib import import_module
 
-#: Maps Python codec names to `iconv` names. Earlier entries win ties.
-WIDE = {
-    "utf_16_le": "UTF-16LE",
-    "utf_16_be": "UTF-16BE",
-    "utf_32_le": "UTF-32LE",
-    "utf_32_be": "UTF-32BE",
-}
-NARROW = {
-    "cp1252": "CP1252",
-    "cp1250": "CP1250",
-    "cp1251": "CP1251",
-    "koi8_r": "KOI8-R",
-    "cp932": "CP932",
-    "euc_jp": "EUC-JP",
-    "gb18030": "GB18030",
-    "big5": "BIG5",
-    "cp949": "CP949",
-    "cp1253": "CP1253",
-    "cp1255": "CP1255",
-}
+#: The encodings to guess from. Earlier entries win ties.
+WIDE = ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
+NARROW = (
+    *("cp1252", "cp1250", "cp1251", "koi8-r", "cp932", "euc_jp"),
+    *("gb18030", "big5", "cp949", "cp1253", "cp1255"),
+)
+#: Without a byte order mark, UTF-16 and UTF-32 are little-endian, as on Windows.
+_ALIASES = {"utf-8": "", "utf-8-sig": "", "utf-16": "utf-16-le", "utf-32": "utf-32-le"}
+#: Python lists these as text encodings, but they are not meant for files.
+_NOT_FOR_FILES = ("charmap", "idna", "punycode", "raw-unicode-escape", "unicode-escape", "utf-7")
+
+
+def codec_name(encoding: str) -> str:
+    """Return the standard name for a value of --encoding, or "" for UTF-8.
+
+    Raises ValueError if it is not a text encoding.
+    """
+    try:
+        name = codecs.lookup(encoding or "utf-8").name
+        "a".encode(name)  # fails for codecs such as base64
+    except (LookupError, ValueError):
+        name = None
+    if name is None or name in _NOT_FOR_FILES:
+        raise ValueError(
+            "--encoding must be a text encoding such as cp1252, latin-1, shift_jis or utf-16-le, "
+            f"got {encoding!r}."
+        )
+    return _ALIASES.get(name, name)
+
+
+@cache
+def extends_ascii(codec: str) -> bool:
+    """Return True if an encoding has one byte per character and agrees with ASCII, like cp1252."""
+    decoder = codecs.getincrementaldecoder(codec)
+    characters = [decoder("replace").decode(bytes([byte])) for byte in range(256)]
+    return characters[:128] == [*map(chr, range(128))] and not any(
+        map(str.isascii, characters[128:])
+    )
+
+
+def looks_like_utf8(content: bytes) -> bool:
+    """Return True if ``content`` has non-ASCII characters and nearly all are valid UTF-8."""
+    text, _ = codecs.utf_8_decode(content, "replace", False)
+    invalid = text.count("\ufffd") - content.count("\ufffd".encode())
+    return len(text) - len(text.encode("ascii", "ignore")) > 10 * invalid
 
 
 def likely_encoding(content: bytes) -> str:
-    """Return the `iconv` name of the most likely encoding, or an empty string if none fits."""
+    """Return the name of the most likely encoding, or an empty string if none fits."""
     # Almost any data decodes as UTF-16, so require the zero bytes from its spaces and newlines.
     names = WIDE if 0 in content else NARROW
-    order = [*names]
+    order = [name.replace("-", "_") for name in names]
     # Import lazily, because this import takes longer than planning a small job.
     matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=order)
     likely = [
         (round(match.chaos, 1), -match.coherence, order.index(name))
         for match in matches
         for name in match.could_be_from_charset
-        if name in names
+        if name in order
     ]
-    return names[order[min(likely)[2]]] if likely else ""
+    return names[min(likely)[2]] if likely else ""
 
 
 def is_wide(content: bytes) -> bool:
