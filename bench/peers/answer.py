@@ -6,6 +6,11 @@ A LISTING is a file with one path per line. The output is one line of JSON with 
 `distinct` words, the `total` word count, and a `digest` of the top 1,000 words (in descending order
 of count, then of UTF-8 bytes). Two results are considered equal if all three values match. They are
 cheap to compute, so no system has to spend time printing millions of words.
+
+DuckDB and ClickHouse also count the `text` column of files named *.csv, and can export counts:
+
+    python bench/peers/duckdb_words.py --database DB FILE...       # count, and store the counts
+    python bench/peers/duckdb_words.py --database DB --output TSV  # write them, most frequent first
 """
 
 from __future__ import annotations
@@ -47,16 +52,39 @@ def answer_of(counts: Mapping[str, int]) -> Answer:
     return answer(len(counts), sum(counts.values()), top)
 
 
-def main(count: Callable[[list[str], int], Answer]) -> None:
-    """Call ``count(paths, workers)`` with the command-line arguments and print the result."""
+def literal(text: str) -> str:
+    """Quote a string for use in SQL."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+def main(
+    count: Callable[[list[str], int], Answer],
+    store: Callable[[list[str], int, str], None] | None = None,
+    export: Callable[[str, int, str], None] | None = None,
+) -> None:
+    """Call ``count(paths, workers)`` with the command-line arguments and print the result.
+
+    A database also provides ``store(paths, workers, database)`` and
+    ``export(database, workers, output)``.
+    """
     parser = argparse.ArgumentParser(description="Count whitespace-separated words.")
     parser.add_argument(
         "--workers", type=int, default=2, help="Number of processes or threads (default: 2)."
     )
     parser.add_argument(
-        "files", nargs="+", help="Input files, or @FILE to read one path per line from FILE."
+        "files", nargs="*", help="Input files, or @FILE to read one path per line from FILE."
     )
+    if store:
+        parser.add_argument("--database", help="Store the counts here instead of summarizing them.")
+        parser.add_argument("--output", help="Export the counts in --database to this TSV file.")
     arguments = parser.parse_args()
+    if export and arguments.output:
+        if not arguments.database:
+            parser.error("--output requires --database.")
+        export(arguments.database, arguments.workers, arguments.output)
+        return
+    if not arguments.files:
+        parser.error("At least one input file is required.")
     paths: list[str] = []
     for name in arguments.files:
         if name.startswith("@"):
@@ -64,4 +92,7 @@ def main(count: Callable[[list[str], int], Answer]) -> None:
                 paths += listing.read().splitlines()
         else:
             paths.append(name)
-    print(json.dumps(asdict(count(paths, arguments.workers))), flush=True)
+    if store and arguments.database:
+        store(paths, arguments.workers, arguments.database)
+    else:
+        print(json.dumps(asdict(count(paths, arguments.workers))), flush=True)

@@ -1,12 +1,8 @@
 """Build benchmark corpora, which are sets of equally sized files of real or generated text.
 
-Generated words follow either Zipf's law (the word with rank r has a frequency proportional to 1/r)
-or a uniform distribution. Uniform text is the worst case for a given vocabulary size, because
-repeats of a word are as far apart as possible.
-
 Corpora are cached under /var/tmp, where the workers can read them, in directories named after their
-parameters. If a corpus is larger than the source text, the text is repeated, and the corpus records
-how much of it is unique.
+parameters. If a REAL corpus is larger than the source text, the text is repeated, and the corpus
+records how much of it is unique. The other kinds of text are described in bench/texts.
 """
 
 from __future__ import annotations
@@ -15,25 +11,24 @@ import hashlib
 import itertools
 import json
 import mmap
-import random
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.suite.debian_text import recipe, source_text
+from bench.texts.debian_text import recipe, source_text
+from bench.texts.generated import DRAWN, VOCABULARY, equal_words, mixed_words, zipf_words
+from bench.texts.growing import growing_text
+from bench.texts.tweets import tweet_files
 
 CACHE = Path("/var/tmp/faultline-corpora")
-REAL, ZIPF, EQUAL = "real", "zipf", "equal"
-#: The default vocabulary size and the number of words per block for generated text.
-VOCABULARY, DRAWN = 1_000_000, 1_000_000
+#: The kinds of corpora that are based on real text.
+FROM_SOURCE = REAL, GROWING, TWEETS = "real", "growing", "tweets"
+#: The kinds of corpora that consist of made-up words.
+ZIPF, EQUAL, MIXED = "zipf", "equal", "mixed"
 SEED = 1
-#: For uniform text, multiplying the rank by an odd number modulo 16^7 produces unique 7-digit
-#: hexadecimal words in a seemingly random order.
-SCRAMBLE, MAX_EQUAL = 0x9E3779B, 16**7
-EQUAL_BYTES = 8
-#: Part of the cache key. Increment it if you change how text is divided into files.
+#: Part of the cache key. Increment it if you change how text is generated or divided into files.
 VERSION = 1
 
 
@@ -60,7 +55,7 @@ class Corpus:
 
     @property
     def pattern(self) -> str:
-        return f"{self.folder}/*.txt"
+        return f"{self.folder}/*{_suffix(self.kind)}"
 
     @property
     def listing(self) -> Path:
@@ -97,7 +92,7 @@ def corpus(
     words = words or VOCABULARY
     cache.mkdir(parents=True, exist_ok=True)
     cache.chmod(0o755)
-    source = recipe() if kind == REAL else str([words, DRAWN, SEED])
+    source = recipe() if kind in FROM_SOURCE else str([words, DRAWN, SEED])
     key = hashlib.sha256(f"{VERSION} {source}".encode()).hexdigest()[:8]
     folder = cache / f"{kind}-{files}x{size}-{key}"
     about = folder / "about.json"
@@ -113,9 +108,13 @@ def corpus(
         with tempfile.TemporaryDirectory(dir=cache, prefix="new-") as name:
             if kind == REAL:
                 contents = _real(files, size, cache, say)
+            elif kind == GROWING:
+                contents = _generated(files, size, growing_text(source_text(cache, say).path, SEED))
+            elif kind == TWEETS:
+                contents = tweet_files(source_text(cache, say).path, files, size, SEED)
             else:
                 contents = _generated(files, size, blocks(kind, words))
-            figures = _write(Path(name), folder, contents)
+            figures = _write(Path(name), folder, contents, _suffix(kind))
             limit = source_text(cache, say).size if kind == REAL else figures["size"]
             figures["distinct"] = min(limit, figures["size"])
             (Path(name) / "about.json").write_text(json.dumps(figures))
@@ -149,13 +148,20 @@ def whole_characters(data: bytes) -> bytes:
     start = 0
     while start < min(len(data), 3) and data[start] & 0xC0 == 0x80:
         start += 1
-    return data[start:].decode(errors="ignore").encode()
+    last = max(start, len(data) - 1)
+    while last > start and data[last] & 0xC0 == 0x80:
+        last -= 1
+    return data[start:last] + data[last:].decode(errors="ignore").encode()
 
 
-def _write(made: Path, folder: Path, contents: Iterator[bytes]) -> dict[str, int]:
+def _suffix(kind: str) -> str:
+    return ".csv" if kind == TWEETS else ".txt"
+
+
+def _write(made: Path, folder: Path, contents: Iterator[bytes], suffix: str) -> dict[str, int]:
     sizes, names = 0, []
     for number, content in enumerate(contents):
-        name = f"{number:06}.txt"
+        name = f"{number:06}{suffix}"
         sizes += (made / name).write_bytes(content)
         names.append(str(folder / name))
     (made / "files.list").write_text("\n".join(names) + "\n")
@@ -179,38 +185,15 @@ def _real(files: int, size: int, cache: Path, say: Callable[[str], None]) -> Ite
 
 def blocks(kind: str, words: int) -> Iterator[bytes]:
     """Yield blocks of generated text indefinitely. ``words`` is the vocabulary size."""
+    if kind == MIXED:
+        return mixed_words(SEED, words)
     return zipf_words(SEED, words) if kind == ZIPF else equal_words(words)
 
 
-def zipf_words(seed: int, words: int) -> Iterator[bytes]:
-    """Yield blocks of random words whose frequencies follow Zipf's law."""
-    rng = random.Random(seed)
-    letters = "etaoinshrdlucmfwypvbgkjqxz"
-    vocabulary = [
-        "".join(rng.choices(letters, k=2 + min(9, rank.bit_length() // 2))) + f"{rank:x}"
-        for rank in range(1, words + 1)
-    ]
-    weights = list(itertools.accumulate(1 / rank for rank in range(1, words + 1)))
-    while True:
-        yield (" ".join(rng.choices(vocabulary, cum_weights=weights, k=DRAWN)) + "\n").encode()
-
-
-def equal_words(words: int) -> Iterator[bytes]:
-    """Yield blocks of text in which every word is equally frequent.
-
-    ``words`` is the vocabulary size (at most MAX_EQUAL). Each word takes EQUAL_BYTES bytes,
-    including the trailing space.
-    """
-    ranks = itertools.cycle(range(words))
-    while True:
-        block = (f"{n * SCRAMBLE % MAX_EQUAL:07x}" for n in itertools.islice(ranks, DRAWN))
-        yield (" ".join(block) + "\n").encode()
-
-
 def _generated(files: int, size: int, text: Iterator[bytes]) -> Iterator[bytes]:
-    buffer = b""
+    buffer = bytearray()
     for _ in range(files):
         while len(buffer) < size:
             buffer += next(text)
-        yield buffer[:size]
-        buffer = buffer[size:]
+        yield whole_characters(bytes(buffer[:size]))
+        del buffer[:size]

@@ -17,9 +17,10 @@ import psutil
 
 from bench.suite import jobs
 from bench.suite.cases import Row, Table, measure
-from bench.suite.corpora import EQUAL, EQUAL_BYTES, Corpus, InsufficientSpace
+from bench.suite.corpora import EQUAL, Corpus, InsufficientSpace
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan, job, replicas
+from bench.texts.generated import EQUAL_BYTES
 
 #: Two runs per case are enough, because each size is ten times the previous one.
 MAX_RUNS = 2

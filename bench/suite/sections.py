@@ -22,10 +22,11 @@ from bench.suite.cases import (
     disagreements,
     load_average,
 )
-from bench.suite.corpora import EQUAL, EQUAL_BYTES, ZIPF, Corpus
+from bench.suite.corpora import EQUAL, ZIPF, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan, job, peer, replicas
 from bench.suite.systems import ALL, RunResult
+from bench.texts.generated import EQUAL_BYTES
 
 #: The systems that can run map-reduce apps, keyed by their name in --peers.
 MAP_REDUCE = {"counter": "multiprocessing", "dask": "Dask bag", "spark": "PySpark, RDD"}

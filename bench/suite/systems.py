@@ -58,6 +58,7 @@ ALL = {
     "counter": Peer("multiprocessing + Counter", "pool_counter"),
     "kernel": Peer("multiprocessing + kernel", "pool_kernel", "wc.counts._kernel"),
     "duckdb": Peer("DuckDB", "duckdb_words", "duckdb"),
+    "clickhouse": Peer("ClickHouse", "clickhouse_words", "chdb"),
     "polars": Peer("polars", "polars_words", "polars"),
     "dask": Peer("Dask bag", "dask_words", "dask"),
     "spark": Peer("PySpark", "spark_words", "pyspark", "java"),
