@@ -445,12 +445,12 @@ class ResultStore:
         """Return True if ``publisher`` is currently building a new sorted set."""
         return bool(self._redis.exists(self.keys.publishing(publisher)))
 
-    def published_top(self, limit: int) -> list[tuple[str, int]]:
+    def published_top(self, limit: int, skip: int = 0) -> list[tuple[str, int]]:
         """Return the ``limit`` most frequent published words, highest count first.
 
-        If ``limit`` is 0, return all published words.
+        If ``limit`` is 0, return all published words. The first ``skip`` of them are left out.
         """
-        rows = self._redis.zrevrange(self.keys.counts, 0, limit - 1, withscores=True)
+        rows = self._redis.zrevrange(self.keys.counts, skip, limit - 1, withscores=True)
         return [(word.decode(), int(count)) for word, count in rows]
 
     def published(self) -> Iterator[tuple[str, int | float]]:
