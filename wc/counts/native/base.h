@@ -26,6 +26,7 @@ enum { OK = 0, NO_MEMORY = -1, TOO_LARGE = -2, BAD_TEXT = -3, LONG_WORD = -4 };
 #define LITTLE_ENDIAN_MACHINE 1
 #endif
 
+#define HIGH_BITS 0x8080808080808080u
 #define ALWAYS_INLINE static inline __attribute__((always_inline))
 #define PREFETCH(address) __builtin_prefetch(address)
 #define LOWEST_BIT(bits) ((unsigned)__builtin_ctzll(bits))
@@ -67,6 +68,33 @@ little8(const uint8_t *bytes)
     for (unsigned i = 8; i-- > 0;)
         value = value << 8 | bytes[i];
     return value;
+#endif
+}
+
+/* Sixteen bytes that the compiler processes with SIMD instructions. Comparing them produces a Mask, in
+ * which each byte is -1 for true or 0 for false. */
+typedef uint8_t Bytes __attribute__((vector_size(16)));
+typedef int8_t Mask __attribute__((vector_size(16)));
+
+static inline Bytes
+load16(const uint8_t *at)
+{
+    Bytes bytes;
+    memcpy(&bytes, at, sizeof bytes);
+    return bytes;
+}
+
+/* Collect the high bit of each byte, starting with the lowest bit of the result. */
+static inline uint64_t
+high_bits(Mask mask)
+{
+#if defined(__SSE2__)
+    return (uint32_t)_mm_movemask_epi8((__m128i)mask);
+#else
+    uint64_t bits = 0;
+    for (unsigned i = 0; i < 16; i += 8) /* the multiplication moves eight bits into the top byte */
+        bits |= (little8((const uint8_t *)&mask + i) & HIGH_BITS) * 0x0002040810204081u >> 56 << i;
+    return bits;
 #endif
 }
 
