@@ -19,7 +19,9 @@ from operator import itemgetter
 from wc.counts import _kernel
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
-from wc.text.tokenizers import tokenizer
+from wc.text.csv_header import COLUMN
+from wc.text.tokenizers import tokenizer, words
+from wc.text.tweets_csv import Part
 from wc.text.utf8_stream import BadEncoding, decode_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong, is_too_long
 
@@ -41,9 +43,15 @@ def _table() -> _kernel.Table:
     return _kernel.Table(int.from_bytes(os.urandom(8), "little"))
 
 
-def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") -> bytes:
+def count(
+    pieces: Iterable[bytes],
+    tokenizer_name: str,
+    errors: str = "strict",
+    column: str = COLUMN,
+    part: Part | None = None,
+) -> bytes:
     """See wc.counts.kernel.Kernel."""
-    tokenizer_type = tokenizer(tokenizer_name)
+    tokenizer(tokenizer_name)
     try:
         table = _spare.pop()
     except IndexError:
@@ -59,10 +67,8 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
         except _kernel.LongWord:
             raise WordTooLong from None
     else:
-        stream = tokenizer_type.start()
-        for text in decode_stream(pieces, errors):
-            table.count(stream.feed(text))
-        table.count(stream.finish())
+        for found in words(pieces, tokenizer_name, errors, column, part):
+            table.count(found)
     composes = tokenizer_name.startswith("whitespace-")
     packed = _pack_composed(table, tokenizer_name) if composes else table.pack()
     table.clear()

@@ -13,7 +13,8 @@ from typing import Protocol
 
 from wc.counts import python_kernel
 from wc.counts.delta import DeltaError
-from wc.text.csv_header import BadRecord
+from wc.text.csv_header import COLUMN, BadRecord
+from wc.text.tweets_csv import Part
 from wc.text.utf8_stream import BadEncoding
 from wc.text.word_limit import WordTooLong
 
@@ -94,11 +95,20 @@ class Kernel(Protocol):
     def Tally(self) -> NewTally:  # noqa: N802  # a class
         """The kernel's tally class. Call it to create an empty tally."""
 
-    def count(self, pieces: Iterable[bytes], tokenizer: str, errors: str = "strict", /) -> bytes:
+    def count(
+        self,
+        pieces: Iterable[bytes],
+        tokenizer: str,
+        errors: str = "strict",
+        column: str = COLUMN,
+        part: Part | None = None,
+        /,
+    ) -> bytes:
         """Count the words in a stream of UTF-8 chunks and return them as a delta.
 
         Chunks may end in the middle of a character. `errors` is "strict" or "replace", as in
-        `bytes.decode`.
+        `bytes.decode`. For CSV, `column` names the column to count, and the chunks are a whole
+        file unless `part` is given.
 
         Memory use is bounded by the largest chunk, the vocabulary and the tokenizer's buffer. The
         buffer normally holds one word. The "tweets-csv" tokenizer buffers a whole record, and

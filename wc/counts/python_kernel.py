@@ -13,13 +13,21 @@ from operator import add
 from wc.counts import delta
 from wc.counts.composed import changed_words
 from wc.text import tokenizers
+from wc.text.csv_header import COLUMN
 from wc.text.tokenizers import Whitespace
+from wc.text.tweets_csv import Part
 from wc.text.utf8_stream import encoded_stream
 
 KERNEL = "python"
 
 
-def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") -> bytes:
+def count(
+    pieces: Iterable[bytes],
+    tokenizer_name: str,
+    errors: str = "strict",
+    column: str = COLUMN,
+    part: Part | None = None,
+) -> bytes:
     """See wc.counts.kernel.Kernel."""
     if tokenizers.tokenizer(tokenizer_name).name.startswith("whitespace"):
         separated = _count_whitespace(pieces, errors)
@@ -27,11 +35,11 @@ def count(pieces: Iterable[bytes], tokenizer_name: str, errors: str = "strict") 
             text = b"\n".join(separated).decode()
             for word, parts in changed_words(text, tokenizer_name).items():
                 number = separated.pop(word.encode())
-                for part in parts:
-                    separated[part.encode()] += number
+                for composed in parts:
+                    separated[composed.encode()] += number
         return delta.pack_encoded(list(separated), list(separated.values()))
     counts: Counter[str] = Counter()
-    for words in tokenizers.words(pieces, tokenizer_name, errors):
+    for words in tokenizers.words(pieces, tokenizer_name, errors, column, part):
         counts.update(words)
     return delta.pack(counts)
 

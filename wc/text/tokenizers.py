@@ -2,7 +2,7 @@
 
 - whitespace (the default) splits the text like `str.split()`.
 - letters finds maximal runs of letters (`str.isalpha`) and lowercases each complete run.
-- tweets-csv splits the `text` column of a CSV file (wc/text/tweets_csv.py).
+- tweets-csv splits one column of a CSV file (wc/text/tweets_csv.py).
 
 A split must produce the same counts on every host, even if the hosts run different releases, so an
 existing tokenizer can never change. Instead, new rules are added as numbered versions, and each job
@@ -16,6 +16,7 @@ Version 2 normalizes words to NFC, so both ways of writing é count as the same 
 
 Versions 1 and 2 use the running Python's Unicode tables. Version 3 is the same as version 2, but is
 pinned to Unicode 14.0 (wc/text/unicode_14.py), so newer characters are never letters or accents.
+Version 4 changes only tweets-csv, which skips title rows and empty rows at the end of a file.
 
 A word that spans chunks is collected as fragments and joined once, which avoids quadratic time.
 Words cannot be longer than LONGEST_WORD (wc/text/word_limit.py). Newlines are not translated. In
@@ -30,8 +31,8 @@ from itertools import groupby
 from typing import AnyStr, Generic, Protocol
 from unicodedata import category, normalize
 
-from wc.text.csv_header import find_plain_header
-from wc.text.tweets_csv import Tweets
+from wc.text.csv_header import COLUMN
+from wc.text.tweets_csv import Part, Tweets
 from wc.text.unicode_14 import later_character
 from wc.text.utf8_stream import decode_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
@@ -65,6 +66,16 @@ class Tokenizer:
     name: str
     splittable: bool
     start: Callable[[], WordStream]
+
+    @property
+    def rules(self) -> int:
+        """The version of the tokenizer."""
+        suffix = self.name.rpartition("-")[2]
+        return int(suffix) if suffix.isdigit() else 1
+
+    @property
+    def is_csv(self) -> bool:
+        return self.name.startswith("tweets-csv")
 
 
 class Whitespace(Generic[AnyStr]):
@@ -255,13 +266,16 @@ TOKENIZERS = {
     for tokenizer in (
         Tokenizer("whitespace", True, Whitespace[str]),
         Tokenizer("letters", True, _Letters),
-        Tokenizer("tweets-csv", False, lambda: Tweets(find_plain_header)),
+        Tokenizer("tweets-csv", False, lambda: Tweets(1)),
         Tokenizer("whitespace-2", True, lambda: _Composed(_Unmarked())),
         Tokenizer("letters-2", True, lambda: _Composed(_MarkedLetters())),
-        Tokenizer("tweets-csv-2", False, lambda: _Composed(Tweets())),
+        Tokenizer("tweets-csv-2", False, lambda: _Composed(Tweets(2))),
         Tokenizer("whitespace-3", True, lambda: _Composed(_Unmarked(), 3)),
         Tokenizer("letters-3", True, lambda: _Composed(_KnownLetters(), 3)),
-        Tokenizer("tweets-csv-3", False, lambda: _Composed(Tweets(), 3)),
+        Tokenizer("tweets-csv-3", False, lambda: _Composed(Tweets(3), 3)),
+        Tokenizer("whitespace-4", True, lambda: _Composed(_Unmarked(), 4)),
+        Tokenizer("letters-4", True, lambda: _Composed(_KnownLetters(), 4)),
+        Tokenizer("tweets-csv-4", False, lambda: _Composed(Tweets(4), 4)),
     )
 }
 
@@ -274,13 +288,22 @@ def tokenizer(name: str) -> Tokenizer:
     return TOKENIZERS[name]
 
 
-def words(pieces: Iterable[bytes], name: str, errors: str = "strict") -> Iterator[list[str]]:
+def words(
+    pieces: Iterable[bytes],
+    name: str,
+    errors: str = "strict",
+    column: str = COLUMN,
+    part: Part | None = None,
+) -> Iterator[list[str]]:
     """Tokenize a byte stream, yielding a list of the completed words after each chunk.
 
     Raises BadEncoding, WordTooLong or BadRecord for bad input, and ValueError for an unknown
     tokenizer.
     """
-    stream = tokenizer(name).start()
+    kind = tokenizer(name)
+    stream = (
+        _Composed(Tweets(kind.rules, column, part), kind.rules) if kind.is_csv else kind.start()
+    )
     for text in decode_stream(pieces, errors):
         yield stream.feed(text)
     yield stream.finish()

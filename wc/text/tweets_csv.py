@@ -1,4 +1,4 @@
-r"""Tokenize the `text` column of a CSV file of tweets, matching the pandas C parser.
+r"""Tokenize one column of a CSV file of tweets, matching the pandas C parser.
 
 This is equivalent to calling `text.split(" ")` on each value in `pandas.read_csv(file,
 lineterminator="\n")["text"]`. Two consecutive spaces produce an empty word, and a newline or \r
@@ -17,118 +17,161 @@ Unlike pandas:
 - Numeric and boolean columns are not reformatted, so `1.50` stays `1.50`.
 - It is an error for the first record to have more fields than the header. In that case, pandas
   would use the leading columns as an index and shift the names.
+- Since version 4, title rows above the header (wc/text/csv_titles.py) and empty rows at the end of
+  the file (wc/text/csv_empty_rows.py) are skipped.
 """
 
-import re
-from collections.abc import Callable
+import codecs
+from collections.abc import Iterable
+from typing import NamedTuple
 
-from wc.text.csv_header import COLUMN, BadRecord, Header, find_header
-from wc.text.word_limit import LONGEST_WORD, is_too_long
+from wc.text import csv_header, csv_titles
+from wc.text.csv_buffer import LONGEST_RECORD, Buffer
+from wc.text.csv_empty_rows import EmptyRows
+from wc.text.csv_header import COLUMN, BadRecord, Header
+from wc.text.csv_records import FastPath, Records, bad_record
 
-#: The maximum length of a record or header, in characters.
-LONGEST_RECORD = 4 * LONGEST_WORD
-# The values that pandas reads as missing by default.
-MISSING = frozenset(
-    {"", "#N/A", "#N/A N/A", "#NA", "-1.#IND", "-1.#QNAN", "-NaN", "-nan", "1.#IND", "1.#QNAN"}
-    | {"<NA>", "N/A", "NA", "NULL", "NaN", "None", "n/a", "nan", "null"}
-)
+__all__ = ["LONGEST_RECORD", "ColumnReader", "Part", "Tweets", "read_header"]
+
+_UNCLOSED = "is missing a closing quote."
+
+
+class Part(NamedTuple):
+    """Describes input that consists of some of a file's records, without the header.
+
+    ``last`` is True if nothing but empty rows follows these records in the file.
+    """
+
+    header: Header
+    last: bool
+
+
+class ColumnReader:
+    """Read a column's values from a stream of valid UTF-8.
+
+    The methods return the values of any newly completed records, and raise BadRecord for the first
+    problem in the stream. Neither depends on how the stream is divided into chunks.
+    """
+
+    def __init__(
+        self, rules: int, column: str, part: Part | None = None, fast: FastPath | None = None
+    ) -> None:
+        self._rules, self._column, self._fast = rules, column, fast
+        self._buffer = Buffer(rules)
+        self._records: Records | None = None
+        self.empty_rows: EmptyRows | None = None
+        self.header: Header | None = None
+        if part:
+            self._begin(part, line=1)
+
+    def feed(self, piece: bytes) -> list[bytes]:
+        values = []
+        while piece and not self.header:
+            piece = self._add(piece)
+            values += self.flush() if self._buffer.is_due() else []
+        for kept in self.empty_rows.feed(piece) if self.empty_rows else [piece]:
+            rest = kept
+            while rest:
+                rest = self._add(rest)
+                values += self.flush() if self._buffer.is_due() else []
+        return values
+
+    def flush(self, final: bool = False) -> list[bytes]:
+        """Parse the buffered input now. ``final`` means that no more will follow."""
+        data = bytes(self._buffer)
+        if self._records:
+            values, rest = self._records.read(data)
+            self._buffer.keep(rest)
+            return values
+        found = _parse_header(data, self._rules, self._column, final)
+        self._buffer.keep(b"" if found else data)
+        if not found:
+            return []
+        header, size = found
+        self._begin(Part(header, True), data.count(header.layout.newline.encode(), 0, size) + 1)
+        return self.feed(data[size:])
+
+    def finish(self) -> list[bytes]:
+        """End the stream. The last record does not need a line ending."""
+        values = self.flush(final=True)
+        if self.header and bytes(self._buffer):
+            self._add(self.header.layout.newline.encode())
+            values += self.flush()
+        if bytes(self._buffer):
+            raise self._error(_UNCLOSED)
+        return values
+
+    def _begin(self, part: Part, line: int) -> None:
+        self.header, self._records = part.header, Records(part.header, line, self._fast)
+        if self._rules >= 4 and part.last:
+            self.empty_rows = EmptyRows(part.header.layout)
+
+    def _add(self, piece: bytes) -> bytes:
+        if self._buffer.is_full():
+            raise self._error(self._buffer.too_long)
+        return self._buffer.add(piece)
+
+    def _error(self, problem: str) -> BadRecord:
+        return self._records.error(problem) if self._records else bad_record(1, 1, problem)
 
 
 class Tweets:
-    """An incremental tokenizer for a CSV file. Input must start at the beginning of the file."""
+    """Adapt ColumnReader to the interface of the other tokenizers."""
 
-    def __init__(self, find: Callable[[str], Header | None] = find_header) -> None:
-        self._find = find
-        self._rest: list[str] = []  # unparsed text, starting at a record or blank line
-        self._size = 0  # characters in `_rest`
-        self._enough = 0  # parse `_rest` again once it reaches this size
-        self._first = True  # no text has been fed yet, so a byte order mark may follow
-        self._line = 1  # the 1-based line number where `_rest` starts
-        self._record = 0  # number of records read, including the header
-        self._header: Header | None = None
-        self._records = re.compile("")  # set by Layout.records once the header is known
+    def __init__(self, rules: int = 4, column: str = COLUMN, part: Part | None = None) -> None:
+        self._reader = ColumnReader(rules, column, part)
+
+    @property
+    def header(self) -> Header | None:
+        return self._reader.header
+
+    @property
+    def empty_rows(self) -> int:
+        """The number of empty rows at the end of the text."""
+        return self._reader.empty_rows.count() if self._reader.empty_rows else 0
 
     def feed(self, text: str) -> list[str]:
-        """Consume text and return the words from any completed records.
-
-        Raises BadRecord if the CSV is malformed, or if a record or word is too long.
-        """
-        if self._first and text:
-            self._first = False
-            text = text.removeprefix("\ufeff")
-        self._rest.append(text)
-        self._size += len(text)
-        return self._read() if self._size >= self._enough else []
+        return self._words(self._reader.feed(text.encode()))
 
     def finish(self) -> list[str]:
-        """Return the words from the remaining records, or raise BadRecord.
+        return self._words(self._reader.finish())
 
-        The last record does not need a trailing newline.
-        """
-        words = self._read()
-        self._rest.append(self._header.layout.newline if self._header else "\n")
-        words += self._read()
-        if "".join(self._rest).strip(" \t\r\n"):
-            raise BadRecord(f"{self._place()} is missing a closing quote.")
-        if self._header is None:
-            raise BadRecord(
-                f"The file has no header. Add a header row with a column named {COLUMN!r}."
-            )
-        return words
+    @staticmethod
+    def _words(values: list[bytes]) -> list[str]:
+        return b" ".join(values).decode().split(" ") if values else []
 
-    def _read(self) -> list[str]:
-        text = "".join(self._rest)
-        self._keep(text)
-        if self._header is None:
-            self._header = self._find(text)
-            if self._header is None:
-                self._check_record_length()
-                return []
-            layout, names, column, size = self._header
-            self._records = layout.records(column, len(names))
-            self._line += text.count(layout.newline, 0, size)
-            self._record = 1
-            text = text[size:]
-        layout = self._header.layout
-        records = self._records.findall(text)
-        rest = records.pop()[2] if records and records[-1][2] else ""
-        self._keep(rest)
-        self._line += text.count(layout.newline, 0, len(text) - len(rest))
-        self._record += len(records)
-        if record := layout.record.match(rest):
-            fields, width = len(layout.fields(record[1])), len(self._header.names)
-            raise BadRecord(f"{self._place()} has {fields} fields, but the header has {width}.")
-        self._check_record_length()
-        values = [within.replace('""', '"') + behind for within, behind, _ in records]
-        texts = ["nan" if value in MISSING else value for value in values]
-        for number, value in enumerate(texts, self._record - len(texts) + 1):
-            if len(value) > LONGEST_WORD // 4 and any(map(is_too_long, value.split(" "))):
-                raise BadRecord(
-                    f"Record {number} contains a word longer than {LONGEST_WORD >> 20} MiB."
-                )
-        return " ".join(texts).split(" ") if texts else []
 
-    def _check_record_length(self) -> None:
-        """Raise BadRecord if the incomplete record is already too long."""
-        if self._size > LONGEST_RECORD:
-            raise BadRecord(
-                f"{self._place()} is longer than {LONGEST_RECORD >> 20} million characters. "
-                "Check for a missing closing quote."
-            )
+def read_header(
+    pieces: Iterable[bytes], rules: int = 4, column: str = COLUMN
+) -> tuple[Header, int]:
+    """Return a file's header and the offset of its first record, reading no more than necessary.
 
-    def _keep(self, rest: str) -> None:
-        """Buffer unparsed text, and postpone parsing until the buffer has doubled in size.
+    Raises BadRecord if there is no valid header.
+    """
+    buffer, chunks = Buffer(rules), iter(pieces)
+    while not buffer.is_full():
+        piece = next(chunks, None)
+        buffer.add(piece or b"")
+        if piece is None or buffer.is_due():
+            if found := _parse_header(bytes(buffer), rules, column, final=piece is None):
+                return found
+            buffer.keep(bytes(buffer))
+    raise bad_record(1, 1, buffer.too_long)
 
-        This avoids quadratic time when a long record arrives in many chunks.
-        """
-        self._rest = [rest]
-        self._size, self._enough = len(rest), 2 * len(rest)
 
-    def _place(self) -> str:
-        """Describe the position of the next record for use in an error message."""
-        line = self._line
-        if self._header:
-            layout = self._header.layout
-            blank = layout.blank.match("".join(self._rest))
-            line += blank[0].count(layout.newline) if blank else 0
-        return f"Record {self._record + 1} (starting on line {line})"
+def _parse_header(data: bytes, rules: int, column: str, final: bool) -> tuple[Header, int] | None:
+    """Like ``read_header``, but return None if more data is needed."""
+    mark = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
+    text, _ = codecs.utf_8_decode(data[mark:], "surrogateescape", final)
+    if rules >= 4:
+        header = csv_titles.find_header(text, column, final)
+    else:
+        find = csv_header.find_plain_header if rules == 1 else csv_header.find_header
+        header = find(text + "\n" if final else text, column)
+    if header:
+        return header, mark + len(text[: header.size].encode(errors="surrogateescape"))
+    if not final:
+        return None
+    if text.strip(" \t\r\n"):
+        raise bad_record(1, 1, _UNCLOSED)
+    raise BadRecord(f"The file has no header. Add a header row with a column named {column!r}.")

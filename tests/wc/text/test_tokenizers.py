@@ -217,9 +217,9 @@ def test_missing_texts_are_those_of_pandas(size):
         ("\n \n", "no header"),
         (
             "id,body\n1,x\n",
-            r"Line 1 \('id,body'\) has no column named 'text'\. Rename",
+            r"Line 1 \('id,body'\) has no column named 'text'\. .*--column",
         ),
-        ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. Rename"),
+        ("\nid,TEXT, text\n", "Line 2 .* 'TEXT' and ' text'. .*--column"),
         ('{"text": "a"}\n', "Line 1 .* JSON .* to CSV, .*jq -r"),
         ('id,text\n1,"a\nb"\n\n1,2,3\n', "Record 3 .* line 5.* 3 fields, .* header has 2"),
         ("id,text\n1,2,3\n", "Record 2 .* line 2.* 3 fields"),

@@ -1,0 +1,81 @@
+"""Read one column from the records below a CSV header. The rules are in wc/text/tweets_csv.py."""
+
+import re
+from collections.abc import Callable
+
+from wc.text.csv_header import BadRecord, Header
+from wc.text.word_limit import LONGEST_WORD
+
+#: The values that pandas reads as missing by default. This must match the C kernel.
+MISSING = frozenset(
+    b",#N/A,#N/A N/A,#NA,-1.#IND,-1.#QNAN,-NaN,-nan,1.#IND,1.#QNAN,"
+    b"<NA>,N/A,NA,NULL,NaN,None,n/a,nan,null".split(b",")
+)
+
+#: Counts the words of any number of valid records at the start of the data, and returns the number
+#: of bytes, records and lines that it consumed. Python reads the rest and reports any error.
+FastPath = Callable[[bytes, Header], tuple[int, int, int]]
+
+
+def bad_record(number: int, line: int, problem: str) -> BadRecord:
+    """Build the error for a record. ``problem`` completes a sentence about that record."""
+    return BadRecord(f"Record {number} (starting on line {line}) {problem}", line, problem)
+
+
+class Records:
+    """A parser that keeps track of its position for error messages."""
+
+    def __init__(self, header: Header, line: int, fast: FastPath | None) -> None:
+        self.header, self._fast = header, fast
+        self._line, self._number = line, 2  # of the next record; the header is record 1
+        layout = header.layout
+        self._newline = layout.newline.encode()
+        self._values, self._record, self._blank = (
+            re.compile(pattern.pattern.encode())
+            for pattern in (
+                layout.records(header.column, len(header.names)),
+                layout.record,
+                layout.blank,
+            )
+        )
+
+    def read(self, data: bytes) -> tuple[list[bytes], bytes]:
+        """Return the values of the complete records in ``data``, and the incomplete remainder.
+
+        Values that the fast path has counted are left out. Raises BadRecord if a record has too
+        many fields or a word is too long.
+        """
+        if self._fast:
+            size, records, lines = self._fast(data, self.header)
+            self._number += records
+            self._line += lines
+            data = data[size:]
+        found = self._values.findall(data)
+        end = len(data) - len(found.pop()[2] if found and found[-1][2] else b"")
+        values = [within.replace(b'""', b'"') + behind for within, behind, _ in found]
+        if end > LONGEST_WORD:
+            self._check_words(data, values)
+        rest = self._advance(data, end, len(values))
+        if record := self._record.match(rest):
+            fields = len(self.header.layout.fields(record[1].decode()))
+            raise self.error(f"has {fields} fields, but the header has {len(self.header.names)}.")
+        return [b"nan" if value in MISSING else value for value in values], rest
+
+    def error(self, problem: str) -> BadRecord:
+        """Build the error for a problem with the next record."""
+        return bad_record(self._number, self._line, problem)
+
+    def _check_words(self, data: bytes, values: list[bytes]) -> None:
+        pairs = zip(values, self._values.finditer(data), strict=False)
+        for index, (value, record) in enumerate(pairs):
+            if len(value) > LONGEST_WORD and max(map(len, value.split(b" "))) > LONGEST_WORD:
+                self._advance(data, record.start(), index)
+                raise self.error(f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
+
+    def _advance(self, data: bytes, end: int, records: int) -> bytes:
+        """Move past the records before ``end`` and any blank lines, and return the rest."""
+        if blank := self._blank.match(data, end):
+            end = blank.end()
+        self._number += records
+        self._line += data.count(self._newline, 0, end)
+        return data[end:]
