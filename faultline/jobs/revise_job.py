@@ -6,8 +6,9 @@ import time
 from collections.abc import Callable
 from dataclasses import asdict
 from functools import partial
-from typing import TypedDict
+from typing import TypedDict, cast
 
+from faultline.jobs.planning import input_notes
 from faultline.jobs.planning.revisions import Revision
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress.job_progress import follow
@@ -20,6 +21,7 @@ from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Inventory
 from provision.reporting.formats import plural
 from provision.reporting.result import Listener, Result
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 
 
@@ -30,7 +32,7 @@ class Retried(TypedDict):
 
 def revise(
     inventory: Inventory,
-    change: Callable[[JobHosts], tuple[JobSpec, Revision]],
+    change: Callable[[JobHosts], tuple[JobSpec, Revision, Findings]],
     listener: Listener,
     *,
     top: int = 0,
@@ -39,9 +41,10 @@ def revise(
     """Apply a revision, then follow the job until every replica has the new counts."""
     start = time.time()
     with JobHosts(inventory) as cluster:
-        spec, changes = change(cluster)
+        spec, changes, findings = change(cluster)
         listener.say(revision_line(spec.name, changes))
         answer = JobResult(job=spec.name, files=asdict(changes)) | warning(spec, listener)
+        answer |= cast(JobResult, input_notes.report(findings, listener))
         if not wait:
             return Result(answer)
         with listener.live(progress_bar.reporter) as report:

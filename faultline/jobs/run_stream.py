@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypedDict, cast
 
+from faultline.jobs.planning import input_notes
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import Progress, follow
@@ -24,14 +26,15 @@ from provision.inventory.model import Inventory
 from provision.reporting.exit_codes import Interrupted
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, Result
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 
 
-class StreamResult(summary.StreamFigures, total=False):
+class StreamResult(summary.StreamFigures, input_notes.InputNotes, total=False):
     """The result of `fab stream`.
 
-    If the command did not wait for the stream to finish, only ``job`` is set. With `--rate max`,
-    the result contains ``rate`` and ``trials``.
+    If the command did not wait for the stream to finish, there are no counts or statistics. With
+    `--rate max`, the result contains ``rate`` and ``trials``.
     """
 
     job: str
@@ -62,15 +65,19 @@ def stream(
 ) -> Result[StreamResult]:
     """Start a stream and, if ``wait`` is true, follow it until it finishes."""
     with JobHosts(inventory) as cluster:
-        spec = starting.start(cluster, request, listener.say)
+        findings = Findings()
+        spec = starting.start(cluster, request, listener.say, findings)
         action = "started"
         if request.name not in ("", spec.name):
             action += f" (a deleted job was also named {request.name})"
         listener.say(f"stream {spec.name}: {action}")
+        notes = input_notes.report(findings, listener)
         if not wait:
-            return Result(StreamResult(job=spec.name))
+            return Result(cast(StreamResult, {"job": spec.name, **notes}))
         to_end = partial(_follow, cluster, spec, listener)
         progress, found = final_words(cluster, spec.name, to_end, top, listener)
+        if spec.stream and spec.stream.watch:
+            notes = input_notes.report(_watched_findings(cluster, spec), listener)
         data = recorded.ask(cluster, spec.name, spec.created)
         figures = summary.figures(spec, progress, data)
         workers = worker_figures.of_run(cluster, spec.name, data)
@@ -82,12 +89,20 @@ def stream(
     words = found["words"]
     answer = cast(StreamResult, {"job": spec.name, **figures, "workers": workers, "words": words})
     answer |= {"repairs": drift.repairs(progress.outcomes), "run": run}
+    answer |= cast(StreamResult, notes)
     shed = (
         ""
         if figures["complete"]
         else f"Stream {spec.name} is incomplete because some files were dropped."
     )
     return Result(answer, table(words) if top else (), incomplete(spec.name, progress) or shed)
+
+
+def _watched_findings(cluster: JobHosts, spec: JobSpec) -> Findings:
+    findings, watcher = Findings(), cluster.origins(spec)[0]
+    with suppress(HostError):  # the host is down or too old, which does not affect the counts
+        findings.merge(cluster.ask(watcher, "findings", "--job", spec.name)["findings"])
+    return findings
 
 
 def highest_rate(

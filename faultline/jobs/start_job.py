@@ -10,7 +10,7 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
-from faultline.jobs.planning import commit_variants, revisions, submission
+from faultline.jobs.planning import commit_variants, input_notes, revisions, submission
 from faultline.jobs.planning.specifying import JobRequest
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
@@ -31,7 +31,7 @@ from wc.core.records import Words
 from wc.jobs.spec import JobSpec
 
 
-class JobResult(Figures, total=False):
+class JobResult(Figures, input_notes.InputNotes, total=False):
     """The result of starting a job.
 
     Counts and statistics are only included if the command waited for the job to finish.
@@ -93,6 +93,7 @@ def start_job(
                 action += f" (a deleted job was also named {request.name})"
             listener.say(f"job {job.name}: {action}")
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
+            answer |= cast(JobResult, input_notes.report(job.findings, listener))
             if not wait:
                 return Result(answer, failed=_outdated(cluster, request, job, answer, listener))
             # Import the reporting modules in the background while the hosts are working.

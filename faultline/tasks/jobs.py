@@ -35,8 +35,16 @@ Tokenizer = Annotated[
 EncodingErrors = Annotated[
     Text,
     Value("MODE"),
-    "How to handle invalid UTF-8: 'strict' (default) fails the split, and 'replace'"
+    "How to handle invalid bytes: 'strict' (default) fails the split, and 'replace'"
     " substitutes U+FFFD.",
+]
+Encoding = Annotated[
+    Text,
+    Value("NAME"),
+    "Encoding of the files, such as cp1252 (default: utf-8). A byte order mark takes precedence.",
+]
+Column = Annotated[
+    Text, Value("NAME"), "Column to count with --tokenizer tweets-csv (default: text)."
 ]
 Repair = Annotated[
     Text,
@@ -84,6 +92,8 @@ class JobOptions(TypedDict, total=False):
         " are retracted.",
     ]
     repair: Repair
+    encoding: Encoding
+    column: Column
 
 
 class StreamOptions(TypedDict, total=False):
@@ -143,6 +153,7 @@ class TaskOptions(TypedDict, total=False):
     ]
     folder: Annotated[File, "Directory for intermediate files (default: next to the output)."]
     skip_bad_records: Annotated[Number, "Number of bad records that each map task may skip."]
+    encoding: Encoding
 
 
 class JobCommands(Commands):
@@ -190,7 +201,7 @@ class JobCommands(Commands):
                 named = input_patterns.format_globs("\n".join(inputs))
                 listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
                 listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
-            elif not options.keys() & {"split_size", "local", "commit"}:
+            elif not options.keys() & {"split_size", "local", "commit", "encoding", "column"}:
                 request = job_request(inventory, [], **options | {"name": "sample"})
                 return start_job.start_sample(inventory, request, listener, top=words, wait=wait)
         request = job_request(inventory, inputs, **options)
@@ -216,6 +227,8 @@ class JobCommands(Commands):
         top: Top = None,
         no_wait: Annotated[bool, "Return as soon as the stream has started."] = False,
         repair: Repair = None,
+        encoding: Encoding = None,
+        column: Column = None,
         **options: Unpack[StreamOptions],
     ) -> "Result[StreamResult]":
         """Send files at a given rate and measure their latency.
@@ -240,7 +253,7 @@ class JobCommands(Commands):
         job = job_request(
             inventory, inputs or input_patterns.of_folder(settings.watch),
             name=name, tokenizer=tokenizer,
-            encoding_errors=encoding_errors, repair=repair,
+            encoding_errors=encoding_errors, repair=repair, encoding=encoding, column=column,
         )  # fmt: skip
         request = as_stream(inventory, job, settings)
         if options.get("rate") == "max":
@@ -300,6 +313,10 @@ class JobCommands(Commands):
             if not value:
                 raise UsageError(f"--{name} is missing. Run `fab --help map-reduce` for usage.")
         file = run_map_reduce.app_file(str(app))
+        if encoding := options.get("encoding"):
+            from faultline.jobs.planning.options import encoding_option
+
+            options["encoding"] = encoding_option(encoding)
         if engine != "cluster":
             for name in sorted(options.keys() & {"name", "no_speculation", "task_timeout"}):
                 raise UsageError(f"--{name.replace('_', '-')} requires --engine cluster.")

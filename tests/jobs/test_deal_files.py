@@ -20,6 +20,7 @@ from faultline.jobs.planning.deal_files import (
     assign_files,
     files_per_split,
 )
+from wc.jobs.reading import Reading
 
 origin_names = st.integers(1, 7).map(lambda n: [f"h{i}" for i in range(1, n + 1)])
 sizes = st.lists(st.integers(0, 1 << 40), max_size=60)
@@ -66,8 +67,9 @@ def test_the_largest_comes_first() -> None:
 
 
 def test_only_many_files_share_splits() -> None:
-    assert files_per_split(rows([1] * (MANY - 1))) == files_per_split([]) == 1
-    assert files_per_split(rows([1] * MANY)) == FILES_PER_SPLIT
+    assert files_per_split(rows([1] * (MANY - 1)), Reading()) == files_per_split([], Reading()) == 1
+    assert files_per_split(rows([1] * MANY), Reading()) == FILES_PER_SPLIT
+    assert files_per_split(rows([1] * MANY), Reading("tweets-csv-4")) == 1
 
 
 @pytest.mark.parametrize(
@@ -82,4 +84,4 @@ def test_only_many_files_share_splits() -> None:
 def test_files_share_a_map_task_unless_each_has_to_be_one(
     tasks: dict[str, Any], files: int, expected: int
 ) -> None:
-    assert files_per_split(rows([1] * files), Mock(**tasks)) == expected
+    assert files_per_split(rows([1] * files), Reading(), Mock(**tasks)) == expected

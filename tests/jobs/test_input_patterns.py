@@ -10,6 +10,7 @@ from faultline.jobs.planning.input_patterns import is_same, joined, of_inventory
 from provision.inventory.model import load
 from provision.reporting.exit_codes import UsageError
 from wc.inputs.expand import expand_all
+from wc.jobs.reading import Reading
 
 
 @pytest.mark.parametrize(
@@ -53,7 +54,7 @@ def test_the_folder_that_a_glob_starts_from_is_no_glob(
         *((glob, here / glob) for glob in ("a[1]", "{a,b}")),
         (of_inventory(load("i.toml"))[0], here / "a1"),
     ]:
-        [file] = expand_all(joined([typed]).split("\n"), "whitespace")
+        [file] = expand_all(joined([typed]).split("\n"), Reading())
         assert expected.samefile(file.path.removeprefix("file://")), typed
     # and a job of an earlier version to be the same, unless it has counted the other folder
     assert is_same(f"{here}/a[1]", joined(["a[1]"]))

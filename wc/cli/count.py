@@ -8,8 +8,11 @@ from wc.backends.redis.result_store import ResultStore
 from wc.cli.top import with_state
 from wc.core.records import Words
 from wc.jobs.spec import JobSpec
-from wc.replication.merged_view import WordsView
+from wc.replication.merged_view import View, WordsView
 from wc.text.tokenizers import compose
+
+#: Above this many words, adding up all counts is faster than searching for each word.
+SEARCHED_WORDS = 200
 
 
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
@@ -32,7 +35,7 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
             for word, number in zip(counts, published, strict=True)
         }
     if rest := [word for word, number in counts.items() if number is None]:
-        view = WordsView(spec.origins, rest)
+        view = View(spec.origins) if len(rest) > SEARCHED_WORDS else WordsView(spec.origins, rest)
         view.refresh(store)
         counts |= {word: view.tally.get(word) for word in rest}
     found = [(word, counts[form] or 0) for word, form in counted_as.items()]

@@ -10,23 +10,30 @@ import gc
 import json
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Any
+
+import msgspec
 
 from wc.cli.follow import watch
 from wc.core import work_log, worker_files
 from wc.core.config import Config
 from wc.core.files.printable import printable
 from wc.inputs import expand, globs, record_batches, sample, split_reader
+from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced
 from wc.inputs.storage import StorageError
 from wc.jobs import plan_progress, submission
+from wc.jobs.findings import Findings
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.manifest import InputFile, ManifestError
 from wc.jobs.planning import entries_of, first_manifest
+from wc.jobs.reading import Reading
 from wc.jobs.spec import SpecError
 from wc.stream import ended
 from wc.stream.left_out import LeftOut
+from wc.text.charset import codec_name
 
 Answer = Mapping[str, Any]
 
@@ -43,22 +50,27 @@ EXPECTED_ERRORS = (
 
 def _plan(cfg: Config, options: argparse.Namespace) -> Answer:
     gc.disable()  # with many files, collection dominates the run time and frees nothing
+    reading = Reading(
+        options.tokenizer, options.errors, codec_name(options.encoding), options.column
+    )
+    findings = Findings()
     with plan_progress.writing(cfg.jobs) as progress:
         files = expand.expand_all(
             (json.load(sys.stdin) if options.input == "-" else options.input).split("\n"),
-            options.tokenizer,
-            options.errors,
+            reading,
+            findings,
             none_ok=options.none_ok,
             progress=progress,
         )
     return {
         "host": cfg.host,
         "bytes": sum(file.size for file in files),
-        "files": [row for file in files for row in _rows(file, options.records)],
+        "files": [row for file in files for row in _rows(file, options.records, reading)],
+        "findings": msgspec.to_builtins(findings),
     }
 
 
-def _rows(file: InputFile, records: int) -> Iterator[list[Any]]:
+def _rows(file: InputFile, records: int, reading: Reading) -> Iterator[list[Any]]:
     """Describe an input file as one or more rows to send to the controller.
 
     Each row has the form `[path, size, mtime, compression, whole]`. If ``records`` is nonzero, the
@@ -68,13 +80,22 @@ def _rows(file: InputFile, records: int) -> Iterator[list[Any]]:
     if not records:
         yield [*file[:-1]]
         return
-    if file.compression != "none":
+    if file.compression in DECOMPRESSORS:
         raise InputError(
-            f"{printable(file.path)} is compressed or starts with a byte order mark. To stream "
-            "tweets, save the file as plain UTF-8."
+            f"{printable(file.path)} is compressed. To stream tweets, decompress it first."
         )
-    for offset, length in record_batches.record_batches(file.path, records):
+    for offset, length in record_batches.record_batches(file.path, records, reading):
         yield [*file[:3], "records", True, offset, length]
+
+
+def _findings(cfg: Config, options: argparse.Namespace) -> Answer:
+    """Examine the files that a stream received from a watched directory, without planning."""
+    folder, findings = JobFolder(cfg.jobs / options.job), Findings()
+    if spec := folder.spec():
+        for file in ended.revisable(folder).live:
+            with suppress(OSError, InputError):  # it may have been removed or replaced since
+                expand.inspect(file.path, spec.reading, findings=findings)
+    return {"findings": msgspec.to_builtins(findings)}
 
 
 def _planning(cfg: Config, _: argparse.Namespace) -> Answer:
@@ -163,7 +184,7 @@ def _files(cfg: Config, options: argparse.Namespace) -> Answer:
     folder = JobFolder(cfg.jobs / options.job)
     files = ended.revisable(folder)
     live = {file.path: file for file in files.live}  # a stream may count a file more than once
-    answer: dict[str, Any] = {"host": cfg.host, "revision": files.revision}
+    answer: dict[str, Any] = {"host": cfg.host, "revision": files.revision, "reads_utf16": True}
     if patterns := json.load(sys.stdin) if options.stdin else options.input:
         matches = globs.matcher(*patterns.split("\n"))
         live = {path: file for path, file in live.items() if matches(path)}
@@ -211,6 +232,7 @@ def _watch(cfg: Config, options: argparse.Namespace) -> Iterator[Answer]:
 
 ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer | Iterator[Answer]]] = {
     "plan": _plan,
+    "findings": _findings,
     "planning": _planning,
     "prepare": _prepare,
     "activate": _activate,

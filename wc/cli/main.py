@@ -20,7 +20,7 @@ from wc.core import config
 #: Commands that need neither Redis nor its client.
 FILE_COMMANDS = (
     *("plan", "planning", "prepare", "activate", "files", "revise", "watch"),
-    *("check-folder", "end-stream", "sample", "work", "allow-adoption"),
+    *("check-folder", "end-stream", "sample", "work", "allow-adoption", "findings"),
 )
 #: Commands for map-reduce jobs. All except expect-output read the task options (wc/jobs/tasks.py)
 #: from standard input.
@@ -47,6 +47,7 @@ SIMPLE_COMMANDS = {
         "Reads {job: origins} from stdin."
     ),
     "work": "Print how much of a job each worker on this host has counted.",
+    "findings": "Print which rows were skipped in this host's files.",
     "checkpoint": "Save a Redis checkpoint on this host now.",
     "jobs": "List each job's file count, word count, memory use and outcome.",
     "names": "List the names of all jobs, including deleted jobs.",
@@ -79,7 +80,9 @@ def parser() -> argparse.ArgumentParser:
     )
     for option, default, text in (
         ("--tokenizer", "whitespace", "How to split text into words"),
-        ("--errors", "strict", "How to handle invalid UTF-8"),
+        ("--errors", "strict", "How to handle invalid bytes"),
+        ("--encoding", "utf-8", "Encoding of files without a byte order mark"),
+        ("--column", "text", "CSV column to count"),
     ):
         plan.add_argument(option, default=default, help=f"{text} (default: %(default)s).")
     plan.add_argument("--records", type=int, default=0, help="Number of CSV records per batch.")
@@ -136,6 +139,11 @@ def parser() -> argparse.ArgumentParser:
                 "--stdin", action="store_true", help="Read the globs from stdin as a JSON string."
             )
         if name == "top":
+            sub.add_argument(
+                "--groups",
+                action="store_true",
+                help="Print a header, and then one line per group of words that share a count.",
+            )
             sub.add_argument("--repair", action="store_true", help="Run read repair first.")
         if name == "compare":
             sub.add_argument("--expected", required=True, help="JSON file of expected counts.")
@@ -154,7 +162,7 @@ def parser() -> argparse.ArgumentParser:
         sub.add_argument("--job", default="", help="Job name (default: all jobs).")
     for name, text in (SIMPLE_COMMANDS | TASK_COMMANDS | APP_COMMANDS).items():
         command(name, text)
-    for name in ("watch", "work", "expect-output"):
+    for name in ("watch", "work", "findings", "expect-output"):
         commands.choices[name].add_argument("--job", required=True, help="Job name.")
     return parser
 

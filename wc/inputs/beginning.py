@@ -1,29 +1,25 @@
 """Check the first few kilobytes of each input file before a job is created.
 
-Files that are not UTF-8 text are rejected with instructions for converting them. Conversion is left
-to the user so that other programs can read the converted copy too.
+Files that are not text in the expected encoding are rejected, with advice on how to read them.
 """
 
 from __future__ import annotations
 
-import codecs
 import io
-import os
 import re
 import tarfile
-from collections.abc import Callable
 from contextlib import suppress
 
-from wc.inputs import storage, tables
+from wc.inputs import csv_check, encoding_check, storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
-from wc.inputs.encodings import compression
-from wc.inputs.not_utf8 import conversion, not_utf8
+from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
+from wc.jobs.findings import Findings
 from wc.jobs.manifests.splits import Compression
-from wc.text.charset import is_wide, likely_encoding
+from wc.jobs.reading import Reading
+from wc.text import tokenizers
+from wc.text.charset import WIDE, extends_ascii
 
-#: How many bytes to examine at the start of a file.
-BYTES = 4096
-#: How much to decompress when checking a compressed file that is smaller than BYTES.
+#: How much to decompress when checking a compressed file that is smaller than HEAD_BYTES.
 SMALL_BYTES = 1 << 20
 
 _SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
@@ -46,69 +42,46 @@ _FORMATS = tuple(
 )
 #: Signatures of formats that can be mistaken for text.
 _ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh")
-_MARKS = (
-    (b"\xff\xfe\0\0", "UTF-32"),
-    (b"\0\0\xfe\xff", "UTF-32"),
-    (b"\xff\xfe", "UTF-16"),
-    (b"\xfe\xff", "UTF-16"),
-)
-
-
-def _tweets_refusal(path: str, kind: Compression, content: bytes) -> str:
-    if len(content) < BYTES:
-        return tables.refusal(content, None)
-    if kind in DECOMPRESSORS:  # reaching the end would take as long as counting the file
-        return tables.refusal(content, b"")
-    with storage.open_file(path) as file:
-        file.seek(-BYTES, os.SEEK_END)
-        return tables.refusal(content, file.read(BYTES))
-
-
-#: Extra checks for specific tokenizers. Each takes a text file's path, compression and first bytes,
-#: and returns the reason for rejecting the file, or "" to accept it.
-_BY_TOKENIZER: dict[str, Callable[[str, Compression, bytes], str]] = {"tweets-csv": _tweets_refusal}
 
 
 def examine(
-    path: str, head: bytes, tokenizer: str, errors: str = "strict"
-) -> tuple[Compression, str]:
-    """Check the start of a file and return (compression format, error message).
+    path: str, head: bytes, reading: Reading, findings: Findings | None = None
+) -> tuple[Compression, bool, str]:
+    """Check the start of a file and return (format, whether it must be read whole, error message).
 
-    ``head`` holds the file's first few kilobytes. The message is empty if the file is valid.
-    Because every input file is checked, there is a fast path for plain ASCII.
+    ``head`` holds the file's first few kilobytes. The message is empty if the file is valid, and
+    otherwise forms a sentence with the path in front. Because every input file is checked, there is
+    a fast path for plain ASCII.
 
     Raises OSError if the file cannot be read.
     """
-    kind, content = compression(head) if (special := not _is_ascii_text(head)) else "none", head
-    if kind in DECOMPRESSORS:
-        try:
-            content = _decompressed_head(path, head, kind)
-        except Damaged as error:
-            return kind, f"cannot be decompressed. {error}"
-    if special or tokenizer in _BY_TOKENIZER:
-        return kind, refusal(path, kind, content, tokenizer, errors)
-    return kind, ""
+    tokenizer = tokenizers.tokenizer(reading.tokenizer)
+    kind: Compression = "none"
+    content, codec, reason = head, "", ""
+    try:
+        if reading.encoding or not _is_ascii_text(head):
+            if (kind := compression(head)) in DECOMPRESSORS:
+                content = _decompressed_head(path, head, kind)
+            codec, _ = codec_of(content, reading.encoding)
+            reason = _other_format(kind, content) or encoding_check.refusal(
+                path, content, reading, is_whole=len(content) < HEAD_BYTES
+            )
+            if findings and codec in WIDE:
+                findings.utf16 = True
+        if tokenizer.splittable:
+            can_split = not codec or codec in WIDE or extends_ascii(codec)
+            if findings:
+                csv_check.look_for_table(path, content, codec, findings)
+        else:
+            can_split = tokenizer.rules >= 4 and (not codec or extends_ascii(codec))
+            reason = reason or csv_check.refusal(path, kind, content, reading, findings)
+    except Damaged as error:
+        return kind, True, f"cannot be decompressed. {error}"
+    return kind, kind in DECOMPRESSORS or not can_split, reason
 
 
 def _is_ascii_text(content: bytes) -> bool:
     return content.isascii() and 0 not in content and not content.startswith(_ASCII_FORMATS)
-
-
-def refusal(
-    path: str, kind: Compression, content: bytes, tokenizer: str, errors: str = "strict"
-) -> str:
-    """Explain why a file cannot be counted and how to fix it, or return "" if it looks valid.
-
-    ``content`` is the start of the decompressed file. If it is shorter than BYTES, it is taken to
-    be the whole file. Invalid UTF-8 is accepted if ``errors`` is "replace". The caller puts the
-    path in front of the result to form a sentence.
-    """
-    if not _is_ascii_text(content):
-        reason = _other_format(kind, content) or _other_encoding(path, kind, content, errors)
-        if reason:
-            return reason
-    check = _BY_TOKENIZER.get(tokenizer)
-    return check(path, kind, content) if check else ""
 
 
 def _other_format(kind: Compression, content: bytes) -> str:
@@ -122,27 +95,6 @@ def _other_format(kind: Compression, content: bytes) -> str:
     return ""
 
 
-def _other_encoding(path: str, kind: Compression, content: bytes, errors: str) -> str:
-    encoding = next((name for mark, name in _MARKS if content.startswith(mark)), "")
-    if not encoding and is_wide(content):
-        encoding = likely_encoding(content) or "UTF-16LE"
-    if encoding:
-        return f"is {encoding}, not UTF-8. {conversion(path, kind, encoding)}"
-    try:
-        codecs.utf_8_decode(content, "strict", len(content) < BYTES)
-    except UnicodeDecodeError as error:
-        if errors == "strict":
-            return not_utf8(path, kind, error.start, content)
-        if 0 in content:
-            return "is not a text file. It contains null bytes and is not valid UTF-8."
-    if content.count(0) > len(content) // 2:
-        return (
-            "is not a text file. It starts with mostly null bytes, so it may be a database or "
-            "a file corrupted by a crash."
-        )
-    return ""
-
-
 def _is_tar(content: bytes) -> bool:
     try:
         tarfile.TarInfo.frombuf(content[: tarfile.BLOCKSIZE], "utf-8", "surrogateescape")
@@ -153,9 +105,9 @@ def _is_tar(content: bytes) -> bool:
 
 def _decompressed_head(path: str, head: bytes, kind: Compression) -> bytes:
     """Decompress the start of a file. Small files are decompressed fully to detect corruption."""
-    if len(head) < BYTES:
-        return decompressed(io.BytesIO(head), kind).read(SMALL_BYTES)[:BYTES]
+    if len(head) < HEAD_BYTES:
+        return decompressed(io.BytesIO(head), kind).read(SMALL_BYTES)[:HEAD_BYTES]
     with suppress(Damaged):  # ``head`` may not contain enough data
-        return decompressed(io.BytesIO(head), kind).read(BYTES)
+        return decompressed(io.BytesIO(head), kind).read(HEAD_BYTES)
     with storage.open_file(path) as file:
-        return decompressed(file, kind).read(BYTES)
+        return decompressed(file, kind).read(HEAD_BYTES)

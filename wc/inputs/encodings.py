@@ -9,6 +9,8 @@ import re
 
 from wc.jobs.manifests.splits import Compression
 
+#: How many bytes planning examines at the start of each file.
+HEAD_BYTES = 4096
 #: The UTF-8 byte order mark.
 MARK = b"\xef\xbb\xbf"
 #: The codec for each byte order mark. UTF-32 comes first, because its mark starts like UTF-16's.

@@ -18,11 +18,12 @@ from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE, is_literal, unescape
 from wc.core.messages import plural
 from wc.inputs import beginning, storage
-from wc.inputs.decompress import DECOMPRESSORS
+from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.expand_url import expand_url
 from wc.inputs.walk import Walk
+from wc.jobs.findings import Findings
 from wc.jobs.manifests.manifest import InputFile
-from wc.text import tokenizers
+from wc.jobs.reading import Reading
 
 #: Maximum number of paths to list in an error message.
 MAX_LISTED = 5
@@ -40,26 +41,26 @@ class InputError(Exception):
 
 def expand(
     pattern: str,
-    tokenizer: str,
-    errors: str = "strict",
+    reading: Reading,
+    findings: Findings | None = None,
     *,
     none_ok: bool = False,
     progress: Callable[[int], None] = lambda _: None,
 ) -> list[InputFile]:
     """Return the regular files that match ``pattern``, sorted by path. ``**`` is recursive.
 
-    Set ``errors`` to "replace" to accept invalid UTF-8, and ``none_ok`` to accept a pattern with no
+    Anything worth reporting is added to ``findings``. Set ``none_ok`` to accept a pattern with no
     matches. ``progress`` is called periodically with the number of files seen so far. Raises
     InputError, or ValueError for an unknown tokenizer.
     """
     if pattern.startswith(f"{FILE}/"):
-        local = expand(pattern[len(FILE) :], tokenizer, errors, none_ok=none_ok, progress=progress)
+        local = expand(pattern[len(FILE) :], reading, findings, none_ok=none_ok, progress=progress)
         return [
             file._replace(path=FILE + file.path, mtime_ns=storage.status(FILE + file.path).version)
             for file in local
         ]
     if storage.is_url(pattern):
-        files, problems = expand_url(pattern, tokenizer, errors)
+        files, problems = expand_url(pattern, reading, findings)
         _require_good(pattern, files, problems, none_ok=none_ok)
         return files
     if not os.path.isabs(pattern):
@@ -76,7 +77,7 @@ def expand(
     try:
         for path, is_regular in paths:
             try:
-                if (file := inspect(path, tokenizer, errors, is_regular)) is not None:
+                if (file := inspect(path, reading, is_regular, findings)) is not None:
                     files.append(file)
             except OSError as error:
                 problems.append(failure_reason(path, error))
@@ -116,8 +117,8 @@ def _require_good(
 
 def expand_all(
     patterns: Collection[str],
-    tokenizer: str,
-    errors: str = "strict",
+    reading: Reading,
+    findings: Findings | None = None,
     *,
     none_ok: bool = False,
     progress: Callable[[int], None] = lambda _: None,
@@ -132,8 +133,8 @@ def expand_all(
             progress(before)
         files += expand(
             pattern,
-            tokenizer,
-            errors,
+            reading,
+            findings,
             none_ok=none_ok,
             progress=lambda seen, before=before: progress(before + seen),  # type: ignore[misc]
         )
@@ -154,7 +155,7 @@ def _names(paths: list[str]) -> str:
 
 
 def inspect(
-    path: str, tokenizer: str, errors: str = "strict", is_regular: bool = False
+    path: str, reading: Reading, is_regular: bool = False, findings: Findings | None = None
 ) -> InputFile | None:
     """Return a file's current size, mtime and format, or None if the path is a directory.
 
@@ -170,11 +171,11 @@ def inspect(
     file = os.open(path, OPEN_FLAGS)
     try:
         status = os.fstat(file)
-        head = os.read(file, beginning.BYTES)
+        head = os.read(file, HEAD_BYTES)
     finally:
         os.close(file)
     _require_regular(path, status.st_mode)
-    if len(head) != min(status.st_size, beginning.BYTES):
+    if len(head) != min(status.st_size, HEAD_BYTES):
         if os.stat(path).st_size != status.st_size:
             raise InputError(
                 f"{printable(path)} is still being written. Try again when it is complete."
@@ -183,10 +184,9 @@ def inspect(
             f"{printable(path)}: The reported size ({status.st_size} bytes) does not match the "
             "content. This is common in /proc and /sys. Copy the file and count the copy instead."
         )
-    kind, reason = beginning.examine(path, head, tokenizer, errors)
+    kind, whole, reason = beginning.examine(path, head, reading, findings)
     if reason:
         raise InputError(f"{printable(path)} {reason}")
-    whole = kind in DECOMPRESSORS or not tokenizers.tokenizer(tokenizer).splittable
     return InputFile(path, status.st_size, status.st_mtime_ns, kind, whole)
 
 

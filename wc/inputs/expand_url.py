@@ -10,24 +10,26 @@ from wc.core.files.links import is_link, without_secret
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import escape, unescape
 from wc.inputs import beginning, globs, storage
-from wc.inputs.decompress import DECOMPRESSORS
+from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.storage import listing, s3
 from wc.inputs.storage.errors import KEY_RULE
+from wc.jobs.findings import Findings
 from wc.jobs.manifests.manifest import InputFile
-from wc.text import tokenizers
+from wc.jobs.reading import Reading
 
 #: Maximum number of files to examine concurrently. Each uses one connection.
 CONNECTIONS = 64
 
 
-def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFile], list[str]]:
+def expand_url(
+    pattern: str, reading: Reading, findings: Findings | None
+) -> tuple[list[InputFile], list[str]]:
     """Find the files that match a URL pattern.
 
     Returns the valid files, sorted by URL, and an error message for each invalid file.
 
     Raises OSError if the remote store is unreachable or rejects the lookup.
     """
-    whole = not tokenizers.tokenizer(tokenizer).splittable
     is_glob = globs.is_glob(pattern)
     if not (is_glob or globs.has_query(pattern)):
         pattern = unescape(pattern)
@@ -61,13 +63,13 @@ def expand_url(pattern: str, tokenizer: str, errors: str) -> tuple[list[InputFil
         size, version = storage.status_of(matches[path])
         try:
             with storage.translate_errors(url, "read"):
-                head = system.cat_file(path, start=0, end=beginning.BYTES) if size else b""
-            kind, reason = beginning.examine(url, head, tokenizer, errors)
+                head = system.cat_file(path, start=0, end=HEAD_BYTES) if size else b""
+            kind, whole, reason = beginning.examine(url, head, reading, findings)
         except storage.StorageError as error:
             return str(error)
         if reason:
             return f"{without_secret(url)} {reason}"
-        return InputFile(url, size, version, kind, whole or kind in DECOMPRESSORS)
+        return InputFile(url, size, version, kind, whole)
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:
         found = list(pool.map(examine, sorted(matches)))

@@ -1,14 +1,10 @@
-"""Error messages for invalid UTF-8, with the location, likely encoding and conversion command."""
+"""Error messages for invalid UTF-8, with the location and the likely encoding."""
 
 from __future__ import annotations
 
-import shlex
-
-from wc.core.files.printable import printable
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
-from wc.inputs.encodings import compression
-from wc.jobs.manifests.splits import Compression
+from wc.inputs.encodings import MARK, compression
 from wc.text.charset import likely_encoding
 
 #: How many bytes to sample when guessing the encoding.
@@ -20,7 +16,7 @@ WORD_BYTES = 30
 NEWLINE = b"\n"
 
 
-def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: int = 0) -> str:
+def not_utf8(offset: int, content: bytes, begin: int = 0) -> str:
     """Describe where a file contains invalid UTF-8 and how to fix it.
 
     ``content`` is an excerpt that starts at byte ``begin`` and includes the invalid byte at
@@ -31,7 +27,7 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
     place = f"byte {offset}" + ("" if begin else f", line {before.count(NEWLINE) + 1}")
     text = content.decode(errors="replace")
     not_ascii = len(text) - len(text.encode("ascii", "ignore"))
-    if not_ascii >= 2 * text.count("\ufffd"):
+    if not_ascii >= 2 * text.count("\ufffd") or content.startswith(MARK):
         return (
             f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file. "
             "For a word count, you can also use --encoding-errors replace."
@@ -43,11 +39,11 @@ def not_utf8(path: str, kind: Compression, offset: int, content: bytes, begin: i
         reads = b"".join([begun, *rest])[:WORD_BYTES].decode(encoding, "ignore")
         return (
             f"is not valid UTF-8 at {place}. The encoding is probably {encoding}. If so, "
-            f"the word at that position is {reads!r}. {conversion(path, kind, encoding)}"
+            f"the word at that position is {reads!r}. {suggestion(encoding)}"
         )
     return (
         f"is not valid UTF-8 at {place}. Check that it is a text file and find out its encoding. "
-        f"{conversion(path, kind, 'ENCODING')}"
+        f"{suggestion('NAME')}"
     )
 
 
@@ -62,16 +58,11 @@ def explain(path: str, offset: int) -> str:
             begin = 0
             if offset > SEARCHED_BYTES:
                 begin = content.seek(offset - NEAR_BYTES)
-            return not_utf8(path, kind, offset, content.read(offset - begin + NEAR_BYTES), begin)
+            return not_utf8(offset, content.read(offset - begin + NEAR_BYTES), begin)
     except (OSError, Damaged):  # for example, compressed files are not seekable
         return f"is not valid UTF-8 at byte {offset}."
 
 
-def conversion(path: str, kind: Compression, encoding: str) -> str:
-    """Return instructions for converting a file, which may be compressed, to UTF-8."""
-    action = "Convert it"
-    if storage.is_url(path):
-        action, path = "Download it, convert it", path.partition("?")[0].rpartition("/")[2]
-    name, iconv = shlex.quote(printable(path)), f"iconv -f {encoding} -t UTF-8"
-    command = f"{kind} -dc {name} | {iconv}" if kind in DECOMPRESSORS else f"{iconv} {name}"
-    return f"{action} with `{command} > {name}.utf-8` and replace the original with the result."
+def suggestion(encoding: str) -> str:
+    """Tell the user how to read a file that is in ``encoding``."""
+    return f"To read it, start the job with --encoding {encoding}."

@@ -35,7 +35,7 @@ class Decoder:
         """
         if self._may_be_utf8 and not piece.isascii():
             self._may_be_utf8 = False
-            if looks_like_utf8(piece) and looks_like_utf8(_sample(self._path) + piece):
+            if is_evidently_utf8(self._path, piece):
                 raise WrongEncoding(f"{printable(self._path)} {is_utf8(self._codec)}")
         self._position += len(piece)
         try:
@@ -43,11 +43,7 @@ class Decoder:
         except UnicodeDecodeError as error:
             # error.object also includes any bytes left over from the previous chunk.
             offset = self._position - len(error.object) + error.start
-            raise WrongEncoding(
-                f"{printable(self._path)} is not valid {self._codec} at byte {offset}. Check the "
-                "encoding, or fix the file. For a word count, you can also use "
-                "--encoding-errors replace."
-            ) from None
+            raise WrongEncoding(f"{printable(self._path)} {invalid(self._codec, offset)}") from None
 
 
 def to_utf8(
@@ -96,12 +92,28 @@ def line_end(block: bytes, newline: bytes, start: int = 0) -> int:
     return 0
 
 
+def invalid(codec: str, offset: int) -> str:
+    """Explain that a file cannot be decoded. The caller puts the path in front."""
+    return (
+        f"is not valid {codec} at byte {offset}. Check the encoding, or fix the file. For a word "
+        "count, you can also use --encoding-errors replace."
+    )
+
+
 def is_utf8(codec: str) -> str:
     """Explain why a UTF-8 file is rejected. The caller puts the path in front."""
     return (
         f"looks like UTF-8, so --encoding {codec} would garble it. Leave out --encoding, and use "
         f"a separate job for any files that really are {codec}."
     )
+
+
+def is_evidently_utf8(path: str, excerpt: bytes) -> bool:
+    """Return True if an excerpt looks like UTF-8, and the start of its file agrees.
+
+    The excerpt alone is not enough, because a few bytes can be valid UTF-8 by coincidence.
+    """
+    return looks_like_utf8(excerpt) and looks_like_utf8(_sample(path) + excerpt)
 
 
 def _sample(path: str) -> bytes:

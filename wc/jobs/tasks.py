@@ -33,6 +33,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     - ``version``: the version of the rules for numbers, escapes and --arg.
     - ``workspace``: where the app runs. Each host adds the paths of any uploads.
     - ``shipped``: a hash of the files and packages that the app declares, or "" if it has none.
+    - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
     """
 
     kind: Literal["map", "reduce"]
@@ -49,6 +50,7 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     version: Literal[1, 2] = 1
     workspace: Workspace = Workspace()
     shipped: str = ""
+    encoding: str = ""
 
     @property
     def uploads(self) -> Path:
@@ -63,6 +65,8 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         values: dict[str, Any] = msgspec.to_builtins(self)
         if self.version == 1:
             del values["version"], values["workspace"], values["shipped"]
+        if not self.encoding:
+            del values["encoding"]
         return values
 
     def remove_files(self) -> None:

@@ -62,6 +62,7 @@ class MapReduceJob:
     - ``splits``: the input splits, keyed by map task name.
     - ``most_bad``: how many bad records each map task may skip.
     - ``version``: the version of the rules that the tasks follow (wc/jobs/tasks.py).
+    - ``encoding``: the codec for input files without a byte order mark, or "" for UTF-8.
     """
 
     app_path: str
@@ -74,6 +75,7 @@ class MapReduceJob:
     most_bad: int = 0
     workspace: Workspace = field(default_factory=Workspace)
     version: int = VERSION
+    encoding: str = ""
 
     @cached_property
     def app(self) -> App:
@@ -129,7 +131,7 @@ class MapReduceJob:
         app, number = self.app, 0
         with self._task(name, self.folder / name, again=again) as (file, scratch):
             made = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
-            inputs = records(self.splits[name], app.reader, on_file)
+            inputs = records(self.splits[name], app.reader, on_file, self.encoding)
             for number, (key, value) in enumerate(inputs, 1):  # noqa: B007
                 try:
                     pairs = app.map(key, value)

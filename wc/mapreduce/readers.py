@@ -8,15 +8,16 @@ fields          Like `lines`, but parses each line of another job's output into 
 
 A line belongs to the split where it starts, so split boundaries can fall anywhere. Lines end with
 "\\n" or "\\r\\n" (or "\\r" if the file contains no "\\n"), and all endings are normalized to "\\n".
-Input must be UTF-8. Byte order marks are removed, and compressed files are decompressed.
+Byte order marks are removed, and compressed files are decompressed. Offsets refer to the
+decompressed bytes, in the file's own encoding.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator
-from io import BytesIO
-from typing import Any, BinaryIO
+from io import BufferedReader, BytesIO
+from typing import Any, BinaryIO, NamedTuple
 
 from wc.core.files.links import without_secret
 from wc.core.files.printable import printable
@@ -24,8 +25,9 @@ from wc.inputs import encodings
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.not_utf8 import explain
 from wc.inputs.split_reader import BadInput, open_split
+from wc.inputs.transcoding import WrongEncoding, line_range
 from wc.jobs.manifests.splits import FileSplit, SharedSplit, Split
-from wc.mapreduce import rows
+from wc.mapreduce import rows, transcoded
 
 #: How many bytes the line readers read at a time.
 BLOCK_BYTES = 64 << 10
@@ -37,8 +39,22 @@ class _NotUtf8(Exception):
     """The input is not valid UTF-8. The argument is the offset of the invalid byte."""
 
 
+class _Source(NamedTuple):
+    """A file that is open at ``begin``. The records that start before ``end`` are to be read."""
+
+    file: BinaryIO
+    path: str
+    codec: str
+    begin: int
+    end: int
+
+    @property
+    def name(self) -> str:
+        return without_secret(self.path)  # Keys can end up in the output.
+
+
 def records(
-    split: Split, reader: str, on_file: Callable[[str], object] = lambda _: None
+    split: Split, reader: str, on_file: Callable[[str], object] = lambda _: None, encoding: str = ""
 ) -> Iterator[Record]:
     """Yield the records in a split.
 
@@ -49,25 +65,42 @@ def records(
     if isinstance(split, SharedSplit):
         for path, size, mtime_ns in split.files:
             on_file(path)
-            yield from records(FileSplit(path, 0, size, size, mtime_ns, "none"), reader)
+            yield from records(
+                FileSplit(path, 0, size, size, mtime_ns, "none"), reader, encoding=encoding
+            )
         return
     with open_split(split) as file:
-        begin, end = split.offset, split.offset + split.length
-        if split.compression in DECOMPRESSORS:
-            end = sys.maxsize
-            if file.peek(len(encodings.MARK)).startswith(encodings.MARK):
-                begin = len(file.read(len(encodings.MARK)))
-        elif begin:
-            file.seek(begin - 1)
-            begin += len(file.readline()) - 1
-        elif split.compression == "mark":
-            begin = file.seek(len(encodings.MARK))
-            end = max(end, begin + 1)  # Even a tiny first split owns the first line.
-        name = without_secret(split.path)  # Keys can end up in the output.
         try:
-            yield from READERS[reader](file, name, begin, end)
+            yield from READERS[reader](_source(file, split, encoding))
         except _NotUtf8 as error:
-            raise BadInput(f"{printable(name)} {explain(split.path, error.args[0])}") from None
+            reason = explain(split.path, error.args[0])
+            raise BadInput(f"{printable(split.path)} {reason}") from None
+        except WrongEncoding as error:
+            raise BadInput(str(error)) from None
+
+
+def _source(file: BufferedReader, split: FileSplit, encoding: str) -> _Source:
+    """Determine a file's encoding, and move to the first line of the split."""
+
+    def read_at(offset: int, length: int) -> bytes:
+        file.seek(offset)
+        return file.read(length)
+
+    first = b"" if split.compression == "none" else file.peek(encodings.MARK_BYTES)
+    codec, mark = encodings.codec_of(first, encoding)
+    begin, end = split.offset, split.offset + split.length
+    if split.compression in DECOMPRESSORS:
+        begin, end = len(file.read(mark)), sys.maxsize
+    elif codec:
+        begin, end = line_range(read_at, split.size, begin, end, codec)
+        begin = file.seek(max(begin, mark))
+    elif begin:
+        file.seek(begin - 1)
+        begin += len(file.readline()) - 1
+    elif mark:
+        begin = file.seek(mark)
+        end = max(end, begin + 1)  # Even a tiny first split owns the first line.
+    return _Source(file, split.path, codec, begin, end)
 
 
 def place(key: Any, reader: str) -> str:
@@ -77,7 +110,12 @@ def place(key: Any, reader: str) -> str:
     return f"{printable(key[0])}, {'line' if reader == 'numbered-lines' else 'byte'} {key[1]}"
 
 
-def _lines(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
+def _lines(source: _Source) -> Iterator[Record]:
+    file, path, position, end = source.file, source.name, source.begin, source.end
+    if source.codec:
+        for position, text in transcoded.lines(*source):
+            yield (path, position), _clean(text).removesuffix("\n")
+        return
     while position < end and (
         block := _whole_lines(file, position, min(BLOCK_BYTES, end - position))
     ):
@@ -93,13 +131,13 @@ def _lines(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Recor
             position += len(line)
 
 
-def _numbered_lines(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
-    for number, (_, line) in enumerate(_lines(file, path, position, end), 1):
+def _numbered_lines(source: _Source) -> Iterator[Record]:
+    for number, ((path, _), line) in enumerate(_lines(source), 1):
         yield (path, number), line
 
 
-def _fields(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
-    for key, line in _lines(file, path, position, end):
+def _fields(source: _Source) -> Iterator[Record]:
+    for key, line in _lines(source):
         try:
             yield key, rows.parse(line)
         except ValueError as error:
@@ -109,14 +147,20 @@ def _fields(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Reco
             ) from None
 
 
-def _file(file: BinaryIO, path: str, position: int, _: int) -> Iterator[Record]:
-    yield path, _clean(_text(_whole_lines(file, position, -1), position))
+def _file(source: _Source) -> Iterator[Record]:
+    yield source.name, _clean(_all_text(source._replace(end=sys.maxsize)))
 
 
-def _chunk(file: BinaryIO, path: str, position: int, end: int) -> Iterator[Record]:
-    size = -1 if end == sys.maxsize else max(0, end - position)
-    if text := _whole_lines(file, position, size):
-        yield (path, position), _clean(_text(text, position))
+def _chunk(source: _Source) -> Iterator[Record]:
+    if text := _all_text(source):
+        yield (source.name, source.begin), _clean(text)
+
+
+def _all_text(source: _Source) -> str:
+    if source.codec:
+        return "".join(text for _, text in transcoded.lines(*source))
+    size = -1 if source.end == sys.maxsize else max(0, source.end - source.begin)
+    return _text(_whole_lines(source.file, source.begin, size), source.begin)
 
 
 def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
@@ -140,7 +184,7 @@ def _text(raw: bytes, position: int) -> str:
         raise _NotUtf8(position + error.start) from None
 
 
-READERS: dict[str, Callable[[BinaryIO, str, int, int], Iterator[Record]]] = {
+READERS: dict[str, Callable[[_Source], Iterator[Record]]] = {
     "lines": _lines,
     "numbered-lines": _numbered_lines,
     "file": _file,

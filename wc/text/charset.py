@@ -58,8 +58,10 @@ def likely_encoding(content: bytes) -> str:
     # Almost any data decodes as UTF-16, so require the zero bytes from its spaces and newlines.
     names = WIDE if 0 in content else NARROW
     order = [name.replace("-", "_") for name in names]
-    # Import lazily, because this import takes longer than planning a small job.
-    matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=order)
+    try:  # import lazily, because this import takes longer than planning a small job
+        matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=order)
+    except ImportError:  # it is optional on Dask and Spark workers
+        return ""
     likely = [
         (round(match.chaos, 1), -match.coherence, order.index(name))
         for match in matches

@@ -69,6 +69,7 @@ class MapReduceRequest:
             tasks=tasks,
             rows=rows,
             is_new=self.is_new,
+            encoding=tasks.encoding,
         )
 
 
@@ -87,6 +88,7 @@ def request(
     no_speculation: bool = False,
     task_timeout: QuantityOption = None,
     skip_bad_records: QuantityOption = None,
+    encoding: TextOption = None,
 ) -> MapReduceRequest:
     """Validate the options for `fab map-reduce --engine cluster`.
 
@@ -131,6 +133,7 @@ def request(
         version=VERSION,
         workspace=workspace,
         shipped=hashlib.sha256(declared).hexdigest()[:16] if declared else "",
+        encoding=encoding or "",
     )
     number = count(1, 100_000).optional("--maps", maps, 0)
     globs = input_patterns.joined(inputs)

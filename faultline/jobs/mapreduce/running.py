@@ -6,6 +6,7 @@ usual. To resume after an interruption, run the same command with the job's name
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -31,6 +32,8 @@ from provision.connect.contract import ConnectorError
 from provision.reporting.exit_codes import FAILED, CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener
+from wc.jobs.findings import Findings
+from wc.jobs.reading import Reading
 from wc.jobs.tasks import Tasks
 
 #: The index of the "do not split this file" flag in a row returned by `plan`.
@@ -71,6 +74,7 @@ def run(
             shipping.ship(cluster, request, hosts, listener)
         app = shipping.check(cluster, tasks, hosts)
         tasks = replace(tasks, reader=app["reader"])
+        rows, findings = _inputs(cluster, opened["inputs"], tasks.encoding, listener)
 
         def follow_tasks(
             name: str, tasks: Tasks, rows: Sequence[Row], split: int | str
@@ -79,7 +83,8 @@ def run(
                 keep()
                 begun()
 
-            job = submission.start(cluster, request.phase(name, tasks, rows, split), began)
+            phase = request.phase(name, tasks, rows, split)
+            job = submission.start(cluster, dataclasses.replace(phase, utf16=findings.utf16), began)
             if job.attached and not opened["known"]:
                 raise resuming.files_gone(job.name)
             listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
@@ -88,7 +93,6 @@ def run(
             _report_and_record(cluster, job, progress, listener)
             return job
 
-        rows = _inputs(cluster, opened["inputs"], listener)
         total = sum(map(size_of, rows))
         split = total // request.maps + 1 if request.maps else "auto"
         if not app["splittable"]:
@@ -161,9 +165,12 @@ def _cleanup_on_error(
         raise
 
 
-def _inputs(cluster: JobHosts, globs: list[str], listener: Listener) -> list[Row]:
-    listings = plan(cluster, "\n".join(globs), "whitespace", True, report=listener.say)
-    return [row for listing in listings.values() for row in listing]
+def _inputs(
+    cluster: JobHosts, globs: list[str], encoding: str, listener: Listener
+) -> tuple[list[Row], Findings]:
+    reading, findings = Reading(encoding=encoding), Findings()
+    listings = plan(cluster, "\n".join(globs), reading, True, findings, report=listener.say)
+    return [row for listing in listings.values() for row in listing], findings
 
 
 def _report_and_record(

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from wc.jobs.reading import Reading
     from wc.jobs.tasks import Tasks
 
 #: One file in the output of `python -m wc plan`. SIZE (in bytes) and COMPRESSION are row indexes.
@@ -26,11 +27,13 @@ def size_of(row: Row) -> int:
     return int(row[-1] if row[COMPRESSION] == RECORDS else row[SIZE])
 
 
-def files_per_split(rows: Sequence[Row], tasks: Tasks | None = None) -> int:
+def files_per_split(rows: Sequence[Row], reading: Reading, tasks: Tasks | None = None) -> int:
     """Return the maximum number of files that can share a split.
 
     ``rows`` lists the files being assigned to one host. Pass ``tasks`` for a map-reduce job.
     """
+    if reading.is_csv:  # each file has its own header
+        return 1
     if tasks is None:
         return FILES_PER_SPLIT if len(rows) >= MANY else 1
     # The `most_bad` limit is per task, so grouping files would allow fewer bad records in total.

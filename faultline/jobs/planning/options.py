@@ -9,6 +9,7 @@ from provision.connect.factory import capabilities
 from provision.inventory.model import Inventory
 from provision.inventory.units import QuantityOption, TextOption, count
 from provision.reporting.exit_codes import UsageError
+from wc.text.charset import codec_name
 
 
 def job_request(
@@ -27,6 +28,8 @@ def job_request(
     commit: TextOption = None,
     update: bool = False,
     repair: TextOption = None,
+    encoding: TextOption = None,
+    column: TextOption = None,
 ) -> JobRequest:
     """Build a job request from command options.
 
@@ -62,10 +65,15 @@ def job_request(
             '--write-quorum cannot be used with replication = "wait". In this mode, all jobs use '
             f"[workers] write_quorum from the inventory ({inventory.workers.write_quorum})."
         )
+    tokenizer = allowed.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer)
+    if column is not None and not column.strip():
+        raise UsageError(f"--column must be the name of a column, got {column!r}.")
+    if column and inputs and not update and tokenizer != "tweets-csv":
+        raise UsageError("--column only applies to CSV files. Add --tokenizer tweets-csv.")
     return JobRequest(
         input=input_patterns.joined(inputs),
         name=name or "",
-        tokenizer=allowed.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer),
+        tokenizer=tokenizer,
         encoding_errors=allowed.ENCODING_ERRORS.option(
             "--encoding-errors", encoding_errors or defaults.encoding_errors
         ),
@@ -79,4 +87,14 @@ def job_request(
         publish=allowed.PUBLISH.optional("--publish", publish, None),
         commit=commit_variants.option(commit, inventory, publish=publish, update=update),
         repair=repair if len(inventory.replicas) > 1 else None,  # one replica needs no repair
+        encoding=None if encoding is None else encoding_option(encoding),
+        column=column,
     )
+
+
+def encoding_option(typed: str) -> str:
+    """Return the codec for --encoding, or "" for UTF-8. Raises UsageError if there is none."""
+    try:
+        return codec_name(typed)
+    except ValueError as error:
+        raise UsageError(str(error)) from None

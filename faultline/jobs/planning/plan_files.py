@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import json
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.reporting.formats import plural
 from wc.core.files.links import without_secrets
+from wc.jobs.findings import Findings
+from wc.jobs.reading import Reading
 
 #: The planning timeout, in seconds. Listing a million files takes a minute on a busy machine.
 PLAN_SECONDS = 3600.0
@@ -27,9 +30,9 @@ FIRST_SECONDS, REPORT_SECONDS = 0.7, 5.0
 def plan(
     cluster: JobHosts,
     pattern: str,
-    tokenizer: str,
+    reading: Reading,
     shared: bool,
-    errors: str = "strict",
+    findings: Findings,
     *,
     none_ok: bool = False,
     records: int = 0,
@@ -40,8 +43,8 @@ def plan(
     If the hosts share their files, only one host is queried. The result normally has one row per
     file. If ``records`` is nonzero, each row is instead a batch of that many records.
 
-    Set ``errors`` to "replace" to accept invalid UTF-8. ``report`` is called with progress messages
-    if planning is slow.
+    Whatever the hosts notice about the files is added to ``findings``. ``report`` is called with
+    progress messages if planning is slow.
 
     Raises HostError if a required host is unreachable or fails to list the files.
     """
@@ -50,8 +53,12 @@ def plan(
     # command lines are visible to every user on the host.
     is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
     stdin = None if is_argument else json.dumps(pattern)
-    words = ["plan", "--input", "-" if stdin else pattern, "--tokenizer", tokenizer]
-    words += ["--errors", errors] if errors != "strict" else []
+    words = ["plan", "--input", "-" if stdin else pattern]
+    # Versions 1 to 3 are planned alike, and older hosts expect the name without the version.
+    reading = reading._replace(tokenizer=re.sub("-[23]$", "", reading.tokenizer))
+    for name, value in reading._asdict().items():
+        if value != Reading._field_defaults[name]:  # older hosts do not have every option
+            words.append(f"--{name}={value}")
     words += ["--none-ok"] if none_ok or not shared else []
     words += ["--records", str(records)] if records else []
 
@@ -64,9 +71,12 @@ def plan(
         with _reporting(cluster, origins, report):
             if shared:
                 listing = cluster.first(ask, origins)
-                return {str(listing["host"]): listing["files"]}
-            answered = results_or_raise(cluster.on_all(ask, origins))
-            return {name: answer["files"] for name, answer in answered.items()}
+                answered = {str(listing["host"]): listing}
+            else:
+                answered = results_or_raise(cluster.on_all(ask, origins))
+        for answer in answered.values():
+            findings.merge(answer.get("findings", {}))
+        return {name: answer["files"] for name, answer in answered.items()}
     finally:
         if was_enabled:
             gc.enable()

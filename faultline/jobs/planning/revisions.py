@@ -11,6 +11,7 @@ new. Rerunning the command completes the revision.
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -19,7 +20,7 @@ from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import SIZE, Row, assign_files, files_per_split
 from faultline.jobs.planning.input_patterns import format_globs
 from faultline.jobs.planning.plan_files import plan
-from faultline.jobs.planning.specifying import JobRequest
+from faultline.jobs.planning.specifying import JobRequest, require_same_reading
 from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, JobHosts
@@ -27,6 +28,7 @@ from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
 from provision.reporting.formats import format_inputs, format_list, plural
 from wc.core.files.links import without_secrets
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 
 #: The number of leading row fields that identify a file version (path, size, mtime, compression).
@@ -55,7 +57,7 @@ class Revision:
         return self != Revision(maybe_changed=self.maybe_changed)
 
 
-def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision]:
+def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revision, Findings]:
     """Retract the counts of all matching files.
 
     Raises JobError if the job does not exist, no files match, or the counts cannot be retracted.
@@ -72,10 +74,11 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
     # If the origins' revisions differ, an earlier attempt was interrupted and must be completed.
     if not any(retracted.values()) and len(_revisions(counted)) == 1:
         raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
-    return spec, _revise(cluster, spec, counted, retracted, {}, Revision(retracted=_sum(retracted)))
+    changes = Revision(retracted=_sum(retracted))
+    return spec, _revise(cluster, spec, counted, retracted, {}, changes), Findings()
 
 
-def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
+def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision, Findings]:
     """Bring a job's counts up to date with new, changed and deleted files.
 
     No revision is created if nothing has changed.
@@ -90,8 +93,17 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision]:
             f"The input for job {spec.name} is {format_globs(spec.input)}, not "
             f"{format_globs(request.input)}. To update the job, run the command without --input."
         )
-    counted, retracted, added, changes = _compare(cluster, spec)
-    return spec, _revise(cluster, spec, counted, retracted, added, changes)
+    require_same_reading(request, spec)
+    findings = Findings()
+    counted, retracted, added, changes = _compare(cluster, spec, findings)
+    older = [host for host, answer in counted.items() if "reads_utf16" not in answer]
+    if findings.utf16 and older:
+        raise JobError(
+            f"Cannot add UTF-16 or UTF-32 files to job {spec.name}, because the version of "
+            f"faultline on {format_list(older)} is too old. Run `fab provision` to upgrade it."
+        )
+    findings = findings.about({row[0] for rows in added.values() for row in rows})
+    return spec, _revise(cluster, spec, counted, retracted, added, changes), findings
 
 
 def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
@@ -99,7 +111,7 @@ def changes_since(cluster: JobHosts, spec: JobSpec) -> Revision:
 
     Raises HostError if a request to a host fails.
     """
-    *_, changes = _compare(cluster, spec)
+    *_, changes = _compare(cluster, spec, Findings())
     return changes
 
 
@@ -113,7 +125,7 @@ def maybe_replaced(cluster: JobHosts, spec: JobSpec) -> list[str]:
 
 
 def _compare(
-    cluster: JobHosts, spec: JobSpec
+    cluster: JobHosts, spec: JobSpec, findings: Findings
 ) -> tuple[dict[str, Answer], dict[str, list[str]], dict[str, list[Row]], Revision]:
     """Compare the files that a job counted with the files now on disk.
 
@@ -130,7 +142,7 @@ def _compare(
             f"Cannot update stream {spec.name}, because the version of faultline on "
             f"{format_list(earlier)} is too old. Run `fab provision` to upgrade it."
         )
-    on_disk = plan(cluster, spec.input, spec.tokenizer, spec.shared, spec.errors, none_ok=True)
+    on_disk = plan(cluster, spec.input, spec.reading, spec.shared, findings, none_ok=True)
     on_disk = _without_ignored(spec, counted, on_disk)
     # With shared files, a single listing covers all origins.
     shared = spec.shared
@@ -251,7 +263,7 @@ def _revise(
             "revision": revision,
             "retracted": retracted.get(host.name, []),
             "files": rows,
-            "share": files_per_split(rows),
+            "share": files_per_split(rows, spec.reading),
         }
         answer: Answer = cluster.ask(host, "revise", "--job", spec.name, stdin=json.dumps(request))
         return answer
@@ -306,4 +318,14 @@ def _require_counts(cluster: JobHosts, spec: JobSpec, retracts: dict[str, list[i
 def _recount_command(spec: JobSpec) -> str:
     """Return the command that recounts a job from scratch."""
     inputs = format_inputs(without_secrets(spec.input))
-    return f"fab start-job --replace --name {spec.name} {inputs}"
+    options = "".join(
+        f" {option} {shlex.quote(value)}"
+        for option, value, default in (
+            ("--tokenizer", spec.tokenizer, "whitespace"),
+            ("--encoding-errors", spec.errors, "strict"),
+            ("--encoding", spec.encoding, ""),
+            ("--column", spec.column, "text"),
+        )
+        if value != default
+    )
+    return f"fab start-job --replace --name {spec.name} {inputs}{options}"

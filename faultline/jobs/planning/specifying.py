@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,12 +15,14 @@ from faultline.jobs.planning.deal_files import COMPRESSION, Row, files_per_split
 from faultline.jobs.state import job_names
 from faultline.jobs.state.job_names import JobError
 from provision.inventory.model import Inventory
+from wc.jobs.reading import Reading
 from wc.jobs.spec import NAME, JobSpec
 from wc.jobs.stream import Stream
 from wc.jobs.tasks import Tasks
 
 #: The version of the tokenizer rules used for new jobs (see wc/text/tokenizers.py).
-WORD_RULES = 3
+#: Version 4 only affects CSV files, so other jobs can still run on hosts that do not have it.
+WORD_RULES, CSV_RULES = 3, 4
 
 MIB = 1 << 20
 #: The size limits for "auto" splits, in bytes. Within these limits, the size is chosen to give each
@@ -54,6 +57,8 @@ class JobRequest:
     - ``tasks`` and ``rows``: the tasks and inputs of a map-reduce job.
     - ``is_new``: True if the name is known to be unused.
     - ``repair``: "auto", "manual", or None for the default.
+    - ``encoding`` and ``column``: see wc/jobs/reading.py. None if the option was not given.
+    - ``utf16``: True if planning found UTF-16 or UTF-32 files.
     """
 
     input: str
@@ -73,6 +78,18 @@ class JobRequest:
     rows: Sequence[Row] | None = None
     is_new: bool = False
     repair: str | None = None
+    encoding: str | None = None
+    column: str | None = None
+    utf16: bool = False
+
+    @property
+    def rules(self) -> int:
+        return CSV_RULES if self.tokenizer == "tweets-csv" else WORD_RULES
+
+    @property
+    def reading(self) -> Reading:
+        rule = f"{self.tokenizer}-{self.rules}"
+        return Reading(rule, self.encoding_errors, self.encoding or "", self.column or "text")
 
 
 def require_valid_name(name: str) -> None:
@@ -84,9 +101,28 @@ def require_valid_name(name: str) -> None:
         )
 
 
+def _reading_differences(spec: JobSpec, encoding: str | None, column: str | None) -> list[str]:
+    options = (("--encoding", encoding, spec.encoding), ("--column", column, spec.column))
+    return [
+        f"{option} {shlex.quote(existing or 'utf-8')}"
+        for option, requested, existing in options
+        if requested not in (None, existing)
+    ]
+
+
+def require_same_reading(request: JobRequest, spec: JobSpec) -> None:
+    """Raise JobError if the request tries to change an existing job's --encoding or --column."""
+    if differences := _reading_differences(spec, request.encoding, request.column):
+        raise JobError(
+            f"Job {spec.name!r} uses {' and '.join(differences)}, which cannot be changed. To "
+            "recount from scratch with other options, use --replace with --name and --input."
+        )
+
+
 def require_same(request: JobRequest, spec: JobSpec) -> None:
     """Raise JobError if an existing job's settings conflict with the request."""
     if not request.input:
+        require_same_reading(request, spec)
         return
     differences = [
         f"{key} {input_patterns.format_globs(existing)!r}"
@@ -98,6 +134,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
         if existing != requested
         and not (key == "input" and input_patterns.is_same(existing, requested))
     ]
+    differences += _reading_differences(spec, request.reading.encoding, request.reading.column)
     if request.workers not in (0, len(spec.workers)):
         differences.append(f"--workers {len(spec.workers) or 'all'}")
     if request.publish not in (None, spec.publish):
@@ -125,7 +162,7 @@ def require_same(request: JobRequest, spec: JobSpec) -> None:
 def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Row]]) -> JobSpec:
     """Build a job specification from a request and the files assigned to each host."""
     sizes = [size_of(row) for share in shares.values() for row in share]
-    total = sum(sizes)
+    total, reading = sum(sizes), request.reading
     workers = _workers(inventory, request.workers)
     split = request.split_size
     if not isinstance(split, int):
@@ -134,11 +171,13 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     commit = request.commit or commit_variants.DELTA
     has_deltas = commit == commit_variants.DELTA
     mean = total // max(1, len(sizes))
-    files_in_split = max((files_per_split(rows) for rows in shares.values()), default=1)
+    files_in_split = max((files_per_split(rows, reading) for rows in shares.values()), default=1)
     # Estimate the mean split size. A split with several files is at most SMALLEST_SPLIT bytes.
     mean = max(1, min(split, max(mean, min(SMALLEST_SPLIT, files_in_split * mean))))
     max_splits = STREAM_SPLITS if request.stream else BATCH_SPLITS
     publish = option_values.DEFAULT_PUBLISHED_WORDS if request.publish is None else request.publish
+    # UTF-16 files can arrive in a watched directory later. Older hosts only reject them if strict.
+    is_exposed = bool(request.stream and request.stream.watch) and reading.errors != "strict"
     return JobSpec(
         name=request.name or job_names.automatic("stream" if request.stream else "job"),
         input=request.input,
@@ -163,11 +202,14 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         commit=commit,
         stream=request.stream and _with_start_time(request.stream, len(sizes)),
         tasks=request.tasks,
-        rules=1 if request.tasks else WORD_RULES,
+        rules=1 if request.tasks else request.rules,
         manual_repair=request.repair == "manual",
         compressed=total >= COMPRESSED_BYTES
         and has_deltas
         and not (request.tasks or request.stream),
+        encoding=reading.encoding,
+        column=reading.column,
+        utf16=request.utf16 or is_exposed,
     )
 
 

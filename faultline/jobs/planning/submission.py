@@ -15,7 +15,7 @@ activates the remaining origins. From then on, the job runs without the controll
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import Row, assign_files, files_per_split
@@ -26,6 +26,7 @@ from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.connect.hosts import results_or_raise
 from provision.inventory.model import Host
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.jobs.submission import Submission
 
@@ -41,6 +42,7 @@ class SubmittedJob:
 
     spec: JobSpec
     attached: bool
+    findings: Findings = field(default_factory=Findings)
 
     @property
     def name(self) -> str:
@@ -77,7 +79,9 @@ def start(
     if not request.input:
         unknown = f"There is no job {request.name!r} to attach to. " if request.name else ""
         raise JobError(f"{unknown}Specify the files to count, for example --input '/path/*.txt'.")
-    shares = files_by_origin(cluster, request, report)
+    findings = Findings()
+    shares = files_by_origin(cluster, request, report, findings)
+    request = replace(request, utf16=request.utf16 or findings.utf16)
     if (files := sum(map(len, shares.values()))) >= MANY_FILES:
         report(f"sending the list of {files:,} files to the hosts")
     if existing and delete:
@@ -94,7 +98,7 @@ def start(
     begun(spec.name)
     cluster.ask(cluster.inventory.host(first), "prepare", "--activate", stdin=job.request(first))
     _activate_others(cluster, job)
-    return SubmittedJob(spec, attached=False)
+    return SubmittedJob(spec, attached=False, findings=findings)
 
 
 def _activate_others(cluster: JobHosts, job: Submission) -> None:
@@ -119,12 +123,15 @@ def _activate_others(cluster: JobHosts, job: Submission) -> None:
 
 
 def files_by_origin(
-    cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
+    cluster: JobHosts,
+    request: JobRequest,
+    report: Callable[[str], None] = lambda _: None,
+    findings: Findings | None = None,
 ) -> dict[str, list[Row]]:
     """Decide which files each host will count.
 
     If the hosts share their files, the files are divided among them. Otherwise, each host counts
-    its local files.
+    its local files. Whatever the hosts notice about the files is added to ``findings``.
 
     Raises HostError if the files cannot be listed, or JobError if the hosts use local files and no
     files match.
@@ -137,9 +144,9 @@ def files_by_origin(
     listings = plan(
         cluster,
         request.input,
-        request.tokenizer,
+        request.reading,
         request.shared,
-        request.encoding_errors,
+        findings or Findings(),
         records=request.records,
         report=report,
     )
@@ -159,7 +166,7 @@ def submission(spec: JobSpec, shares: dict[str, list[Row]]) -> Submission:
     return Submission(
         spec,
         {
-            name: {"files": rows, "share": files_per_split(rows, spec.tasks), **more}
+            name: {"files": rows, "share": files_per_split(rows, spec.reading, spec.tasks), **more}
             for name, rows in shares.items()
         },
     )

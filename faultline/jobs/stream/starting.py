@@ -16,31 +16,36 @@ from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream.options import rescheduled
 from faultline.wc_client.hosts import JobHosts
 from provision.connect.hosts import results_or_raise
+from wc.jobs.findings import Findings
 from wc.jobs.spec import JobSpec
 from wc.jobs.stream import Stream
 
 
 def start(
-    cluster: JobHosts, request: JobRequest, report: Callable[[str], None] = lambda _: None
+    cluster: JobHosts,
+    request: JobRequest,
+    report: Callable[[str], None] = lambda _: None,
+    findings: Findings | None = None,
 ) -> JobSpec:
     """Start a stream and return its specification.
 
-    ``report`` is called with a message for each slow step.
+    ``report`` is called with a message for each slow step. Whatever the hosts notice about the
+    files is added to ``findings``.
 
     Raises JobError if the request cannot be met, for example because the name is taken. Raises
     HostError if a host is unreachable or a command fails on it.
     """
     stream = request.stream
     assert stream  # noqa: S101 - narrows the type
-    names = None
+    names, findings = None, findings or Findings()
     if request.name:
         _require_free(cluster, request.name)
         names = job_names.ask(cluster)
         request = replace(request, name=job_names.available_name(request.name, names))
     if stream.watch:
         _require_watchable(cluster, stream.watch)
-    shares = submission.files_by_origin(cluster, request, report)
-    request = replace(request, stream=at_full_rate(stream, shares))
+    shares = submission.files_by_origin(cluster, request, report, findings)
+    request = replace(request, stream=at_full_rate(stream, shares), utf16=findings.utf16)
     spec = specify(cluster.inventory, request, shares)
     job = submission.submission(spec, shares)
     submission.prepare_unreachable(cluster, job, names)

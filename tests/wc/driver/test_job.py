@@ -118,9 +118,9 @@ def test_a_split_that_cannot_be_counted_ends_the_job_as_incomplete(
     assert not any(outcome["complete"] for outcome in outcomes)
     (error,) = {e["error"] for outcome in outcomes for e in outcome["dead"].values()}
     assert f"{tmp_path}/bad.txt is not valid UTF-8 at byte 5003, line 501." in error
-    assert "probably CP1252" in error
+    assert "probably cp1252" in error
     assert "'café'" in error
-    assert "iconv -f CP1252 -t UTF-8" in error
+    assert "--encoding cp1252" in error
     # If it is counted with replacement, expect what Python's decoder gives
     running.submit("replaced", f"{tmp_path}/*.txt", split_bytes=2000, errors="replace")
     running.wait("replaced")

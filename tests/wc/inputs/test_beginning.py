@@ -15,6 +15,7 @@ import pytest
 
 from wc.inputs.expand import InputError, expand
 from wc.inputs.not_utf8 import explain
+from wc.jobs.reading import Reading
 
 TEXT = "The mill is quiet. The miller counts sacks.\n"
 RUSSIAN = "Мельница тиха. Мельник считает мешки.\n"
@@ -39,7 +40,7 @@ def document(*names: str) -> bytes:
 
 def refused(path: Path, errors: str) -> str:
     with pytest.raises(InputError) as caught:
-        expand(str(path), "whitespace", errors)
+        expand(str(path), Reading("whitespace", errors))
     return str(caught.value).partition(f"{path} ")[2]
 
 
@@ -54,13 +55,9 @@ def refused(path: Path, errors: str) -> str:
         (document("[Content_Types].xml", "xl/workbook.xml"), "is an Excel workbook"),
         (document("a.txt"), "is a zip archive. Extract"),
         (rb"{\rtf1\ansi The mill is quiet.}", "is a Rich Text Format"),
-        (TEXT.encode("utf-16-le"), "is UTF-16LE, not UTF-8. Convert it with `iconv -f UTF-16LE "),
-        (
-            RUSSIAN.encode("utf-16-be"),
-            "is UTF-16BE, not UTF-8. Convert it with `iconv -f UTF-16BE ",
-        ),
-        (TEXT.encode("utf-32-le"), "is UTF-32LE, not UTF-8. Convert it with `iconv -f UTF-32LE "),
-        (gzip.compress(TEXT.encode("utf-16")), "is UTF-16, not UTF-8. Convert it with `gzip -dc "),
+        (TEXT.encode("utf-16-le"), "looks like utf-16-le without a byte order mark"),
+        (RUSSIAN.encode("utf-16-be"), "looks like utf-16-be without a byte order mark"),
+        (gzip.compress(TEXT.encode("utf-32-le")), "looks like utf-32-le without a byte order mark"),
         (gzip.compress(lzma.compress(TEXT.encode())), "is compressed twice"),
         (bz2.compress(TEXT.encode())[:-5], "cannot be decompressed. The bzip2 data is corrupt"),
         (b"\0" * 9000, "is not a text file. It starts with mostly null bytes"),
@@ -75,32 +72,29 @@ def test_what_is_no_text_in_utf_8(tmp_path: Path, content: bytes, reason: str, e
 
 
 @pytest.mark.parametrize(
-    ("text", "encoding", "name", "word"),
+    ("text", "encoding", "word"),
     [
-        ("The miller says:\nmon\tcafé est très bon.\n", "cp1252", "CP1252", "café"),
-        (RUSSIAN, "cp1251", "CP1251", "Мельница"),
+        ("The miller says:\nmon\tcafé est très bon.\n", "cp1252", "café"),
+        (RUSSIAN, "cp1251", "Мельница"),
         (
             "水車小屋は静かです。粉屋は袋を数えます。\n" * 20,
             "euc_jp",
-            "EUC-JP",
             "水車小屋は静かです。粉屋は袋を",
         ),
     ],
 )
-def test_another_encoding_is_named_with_the_command(
-    tmp_path: Path, text: str, encoding: str, name: str, word: str
-) -> None:
+def test_another_encoding_is_suggested(tmp_path: Path, text: str, encoding: str, word: str) -> None:
     path, content = tmp_path / "a", text.encode(encoding)
     path.write_bytes(content)
     at = next(at for at, byte in enumerate(content) if byte > 127)
     line = content[:at].count(b"\n") + 1
     message = refused(path, "strict")
     assert f"UTF-8 at byte {at}, line {line}." in message
-    assert f"probably {name}." in message
+    assert f"probably {encoding}." in message
     assert repr(word) in message
-    assert f"`iconv -f {name} -t UTF-8 {path} > {path}.utf-8`" in message
+    assert f"--encoding {encoding}." in message
     # Who asks for it gets the rest of the text.
-    assert expand(str(path), "whitespace", "replace")
+    assert expand(str(path), Reading("whitespace", "replace"))
 
 
 @pytest.mark.parametrize(
@@ -117,7 +111,7 @@ def test_another_encoding_is_named_with_the_command(
 )
 def test_text_is_not_taken_for_something_else(tmp_path: Path, content: bytes) -> None:
     (tmp_path / "a").write_bytes(content)
-    [file] = expand(f"{tmp_path}/a", "whitespace")
+    [file] = expand(f"{tmp_path}/a", Reading())
     assert file.compression == "none"
 
 
@@ -127,10 +121,15 @@ def test_bytes_further_on_are_explained_with_their_line(
 ) -> None:
     path, before = tmp_path / "a", TEXT.encode() * 4000
     path.write_bytes(pack(before + "Un café.\n".encode("cp1252")))
-    assert expand(str(path), "whitespace")
+    assert expand(str(path), Reading())
     at = len(before) + 6
     message = explain(str(path), at)
-    for fact in (f"UTF-8 at byte {at}, line 4001.", "probably CP1252", "'café.'", "iconv"):
+    for fact in (
+        f"UTF-8 at byte {at}, line 4001.",
+        "probably cp1252",
+        "'café.'",
+        "--encoding cp1252",
+    ):
         assert fact in message
     # In a file that has other accents in UTF-8, one byte is wrong, not the encoding
     path.write_bytes(pack("é ".encode() + before + b"caf\xe9"))

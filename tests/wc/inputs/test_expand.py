@@ -9,6 +9,7 @@ import pytest
 
 from wc.inputs import expand
 from wc.inputs.expand import InputError, expand_all
+from wc.jobs.reading import Reading
 
 SYS_BYTES = os.sysconf("SC_PAGESIZE")
 
@@ -16,11 +17,11 @@ SYS_BYTES = os.sysconf("SC_PAGESIZE")
 def test_a_file_that_several_globs_match_is_there_once(tmp_path: Path) -> None:
     for name in ("b.txt", "a.txt", "c.md"):
         (tmp_path / name).write_text("x")
-    files = expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/[ac].*"], "whitespace")
+    files = expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/[ac].*"], Reading())
     assert [Path(file.path).name for file in files] == ["a.txt", "b.txt", "c.md"]
     # A glob that matches nothing is a mistake, also beside others
     with pytest.raises(InputError, match=r"No files match .*/\*\.rst"):
-        expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/*.rst"], "whitespace")
+        expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/*.rst"], Reading())
 
 
 def test_brackets_in_a_name(tmp_path: Path) -> None:
@@ -30,16 +31,16 @@ def test_brackets_in_a_name(tmp_path: Path) -> None:
     folder.mkdir()
     (folder / "a.txt").write_text("x")
     with pytest.raises(InputError) as refused:
-        expand_all([f"{folder}/*.txt"], "whitespace")
+        expand_all([f"{folder}/*.txt"], Reading())
     written = str(refused.value).rpartition("as in ")[2].split("'")[1]
     assert written == f"{tmp_path}/[[]2024] x/*.txt"
-    assert len(expand_all([written], "whitespace")) == 1
+    assert len(expand_all([written], Reading())) == 1
 
 
 def names(folder: Path, pattern: str) -> list[str]:
     return [
         os.path.relpath(file.path, folder)
-        for file in expand.expand(f"{folder}/{pattern}", "whitespace", none_ok=True)
+        for file in expand.expand(f"{folder}/{pattern}", Reading(), none_ok=True)
     ]
 
 
@@ -68,14 +69,6 @@ def test_a_link_that_leads_nowhere_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (
-            "text".encode("utf-16"),
-            "is UTF-16, not UTF-8. Convert it with `iconv -f UTF-16 -t UTF-8 ",
-        ),
-        (
-            "text".encode("utf-32"),
-            "is UTF-32, not UTF-8. Convert it with `iconv -f UTF-32 -t UTF-8 ",
-        ),
         (b"PK\x03\x04 and so on", "is a zip archive. Extract"),
     ],
 )
@@ -94,12 +87,12 @@ def test_a_file_whose_size_is_not_its_content_is_refused(path: str) -> None:
         pytest.skip(f"there is no {path}")
     size = os.stat(path).st_size
     with pytest.raises(InputError, match=rf"{path}: The reported size \({size} bytes\)"):
-        expand.expand(path, "whitespace")
+        expand.expand(path, Reading())
 
 
 def test_a_file_of_the_size_that_all_of_sys_have_is_counted(tmp_path: Path) -> None:
     (tmp_path / "a").write_bytes(b"x" * SYS_BYTES)
-    assert [file.size for file in expand.expand(f"{tmp_path}/a", "whitespace")] == [SYS_BYTES]
+    assert [file.size for file in expand.expand(f"{tmp_path}/a", Reading())] == [SYS_BYTES]
 
 
 @pytest.mark.parametrize("pattern", ["pipe", "*"])
@@ -116,5 +109,5 @@ def test_too_many_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     for number in range(4):
         (tmp_path / str(number)).touch()
     with pytest.raises(InputError, match="more than 3 files"):
-        expand.expand(f"{tmp_path}/*", "whitespace", progress=seen.append)
+        expand.expand(f"{tmp_path}/*", Reading(), progress=seen.append)
     assert seen[-1] == 4

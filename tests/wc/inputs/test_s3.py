@@ -21,6 +21,7 @@ from werkzeug.serving import make_server
 from wc.inputs import storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
+from wc.jobs.reading import Reading
 from wc.mapreduce.output import digests, publish, require_available
 
 BACKEND = s3_backends[DEFAULT_ACCOUNT_ID]["aws"]
@@ -44,7 +45,7 @@ class Bucket:
         return sorted(BACKEND.get_bucket(self.name).keys)
 
     def glob(self, pattern: str) -> list[str]:
-        files = expand(self.url(pattern), "whitespace")
+        files = expand(self.url(pattern), Reading())
         for file in files:
             require_unchanged(file)
         return [file.path.removeprefix(self.url("")) for file in files]

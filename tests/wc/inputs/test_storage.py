@@ -18,6 +18,7 @@ from wc.inputs import globs, storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import InputChanged, SplitReader
 from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.reading import Reading
 from wc.mapreduce.readers import records
 
 TEXT = b"one two three\n" * 10
@@ -69,30 +70,30 @@ def url() -> Iterator[str]:
 def test_a_file_of_a_web_server(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Given a file that is cut into splits. Expect each word in one of them, and a later version of
     the file to be noticed."""
-    manifest = Manifest(17, expand(url, "whitespace"))
+    manifest = Manifest(17, expand(url, Reading()))
     splits = [split for _, split in manifest.splits(1, manifest.total)]
-    texts = [b"".join(SplitReader(split, True)) for split in splits]  # type: ignore[arg-type]
+    texts = [b"".join(SplitReader(split, Reading())) for split in splits]  # type: ignore[arg-type]
     assert len(texts) > 5
     assert b" ".join(texts).split() == TEXT.split()
     monkeypatch.setattr(Handler, "version", "2")
     with pytest.raises(InputChanged, match=r"140 bytes \(version"):
-        next(SplitReader(splits[0], True))  # type: ignore[arg-type]
+        next(SplitReader(splits[0], Reading()))  # type: ignore[arg-type]
     with pytest.raises(storage.StorageError, match=r"b\.txt: No such file"):
-        expand(url.replace("a.txt", "b.txt"), "whitespace")
+        expand(url.replace("a.txt", "b.txt"), Reading())
 
 
 def test_a_signed_link(url: str) -> None:
     """Given a link that allows GET alone, with signs of globs in its query. Expect it to be read,
     and its signature in no key, name of a split or traceback."""
     link = url.replace("/a.txt", SIGNED)
-    [(_, split)] = Manifest(1000, expand(link, "whitespace")).splits(1, 1)
-    assert b"".join(SplitReader(split, True)) == TEXT  # type: ignore[arg-type]
+    [(_, split)] = Manifest(1000, expand(link, Reading())).splits(1, 1)
+    assert b"".join(SplitReader(split, Reading())) == TEXT  # type: ignore[arg-type]
     [(key, text)] = records(split, "file")
     assert text == TEXT.decode()
     assert globs.matcher(key)(link)
     assert not globs.matcher(key)(f"{link}2")
     with pytest.raises(storage.StorageError, match=r"403 Forbidden\. .* expired") as caught:
-        expand(f"{link}2", "whitespace")
+        expand(f"{link}2", Reading())
     assert "secret" not in "".join([key, split.describe(), *format_exception(caught.value)])
 
 
@@ -127,11 +128,11 @@ def test_a_glob() -> None:
     system = fsspec.filesystem("memory")
     for name, text in {"a.txt": b"a", "b.txt": b"", "c.md": b"c", "d.txt": b"PK\3\4"}.items():
         system.pipe_file(f"/in/{name}", text)
-    assert [file.path for file in expand("memory://in/[ab].txt", "whitespace")] == [
+    assert [file.path for file in expand("memory://in/[ab].txt", Reading())] == [
         "memory:///in/a.txt", "memory:///in/b.txt"
     ]  # fmt: skip
     with pytest.raises(InputError, match=r"d\.txt is a zip archive"):
-        expand("memory://in/*.txt", "whitespace")
+        expand("memory://in/*.txt", Reading())
 
 
 @pytest.mark.parametrize("scheme", ["", "file://", "memory://"])
@@ -146,7 +147,7 @@ def test_a_glob_means_the_same_in_every_scheme(tmp_path: Path, scheme: str) -> N
         "a[[]1]": ["a[1]"],
         "lab[[]2]/*": ["lab[2]/b"],
     }.items():
-        files = expand(f"{scheme}{tmp_path}/{pattern}", "whitespace")
+        files = expand(f"{scheme}{tmp_path}/{pattern}", Reading())
         assert [file.path for file in files] == [f"{scheme}{tmp_path}/{name}" for name in names]
 
 

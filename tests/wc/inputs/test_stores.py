@@ -15,6 +15,7 @@ from moto.server import ThreadedMotoServer
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
 from wc.inputs.storage import StorageError
+from wc.jobs.reading import Reading
 
 #: Answers a request by its path and its query: status, headers, body.
 Answer = Callable[[str, dict[str, list[str]]], tuple[int, dict[str, str], bytes]]
@@ -75,7 +76,7 @@ def test_the_marker_of_a_folder_in_s3_is_no_file(monkeypatch: pytest.MonkeyPatch
             "AWS_REGION": "us-east-1",
         }.items():
             monkeypatch.setenv(name, value)
-        files = expand("s3://marked/**", "whitespace")
+        files = expand("s3://marked/**", Reading())
         assert [file.path for file in files] == [
             "s3://marked/in/empty.txt", "s3://marked/in/sub/a.txt"
         ]  # fmt: skip
@@ -109,10 +110,10 @@ def test_many_objects_take_few_connections(
         "AWS_SECRET_ACCESS_KEY": "of-nobodys-business",
     }.items():
         monkeypatch.setenv(name, value)
-    assert len(expand("s3://many/*.txt", "whitespace")) == 500
+    assert len(expand("s3://many/*.txt", Reading())) == 500
     assert len(connections) < 250
     with pytest.raises(InputError, match=r"1 of 10 inputs .*\n  s3://denied/7\.txt: .* 403"):
-        expand("s3://denied/?.txt", "whitespace")
+        expand("s3://denied/?.txt", Reading())
 
 
 BLOBS = b"""<?xml version="1.0" encoding="utf-8"?><EnumerationResults><Blobs><Blob>
@@ -142,7 +143,7 @@ def test_a_pattern_in_azure(
         "AZURE_ALLOW_HTTP": "true",
     }.items():
         monkeypatch.setenv(name, value)
-    [file] = expand("az://planned/in/*.txt", "whitespace")
+    [file] = expand("az://planned/in/*.txt", Reading())
     assert (file.path, file.size) == ("az://planned/in/a.txt", 3)
     require_unchanged(file)
 
@@ -169,6 +170,6 @@ def test_what_may_not_be_read_in_hdfs_is_named(serve: Callable[[Answer], str]) -
 
     server = serve(answer)
     with pytest.raises(InputError, match=r"/in/b\.txt: Permission denied: /in/b\.txt"):
-        expand(f"webhdfs://{server}/in/*.txt", "whitespace")
+        expand(f"webhdfs://{server}/in/*.txt", Reading())
     with pytest.raises(StorageError, match="Cannot list /in/closed: Permission denied"):
-        expand(f"webhdfs://{server}/in/**/a.txt", "whitespace")
+        expand(f"webhdfs://{server}/in/**/a.txt", Reading())

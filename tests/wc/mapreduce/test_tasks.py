@@ -21,6 +21,7 @@ from tests.wc.mapreduce.test_apps import lines, run
 from tests.wc.support.disk import record_syncs
 from wc.inputs.expand import expand_all
 from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.reading import Reading
 from wc.mapreduce import map_output, runs
 from wc.mapreduce.__main__ import main
 from wc.mapreduce.encoding import encode
@@ -39,7 +40,7 @@ def test_each_line_is_in_one_split(tmp_path: Path, reader: str) -> None:
         (tmp_path / name).write_text(text, newline="\r\n" if name == "d" else "\n")
     (tmp_path / "e").write_text(f"{mark}g\n{mark}h\n")
     paths = [str(tmp_path / name) for name in texts]
-    files = [f._replace(whole=reader not in SPLITTABLE) for f in expand_all(paths, "whitespace")]
+    files = [f._replace(whole=reader not in SPLITTABLE) for f in expand_all(paths, Reading())]
     for split_bytes in (1, 2, 7, 20, 100):
         manifest = Manifest(split_bytes, files)
         text = dict.fromkeys(paths, "")
@@ -120,7 +121,7 @@ def reduce(word, ones):
         pass
     yield total
 """
-    files = expand_all([str(tmp_path / "text")], "whitespace")
+    files = expand_all([str(tmp_path / "text")], Reading())
     splits = {str(seq): split for seq, split in Manifest(4, files).splits(1, 4)}
     job = MapReduceJob("app.py", source, {}, "lines", splits, 1, tmp_path / "job")
     job.make_folder()
@@ -165,7 +166,9 @@ def test_a_compressed_file_is_one_chunk(tmp_path: Path) -> None:
 def test_an_app_that_is_not_deterministic_is_found_out(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("a\n")
     source = "import time\ndef map(p, line): yield line, time.monotonic_ns()\nreduce = map"
-    (split,) = (s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], "letters")).splits(1, 1))
+    (split,) = (
+        s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], Reading("letters"))).splits(1, 1)
+    )
     job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
     job.make_folder()
     job.map("0")
@@ -179,7 +182,9 @@ def test_tasks_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     # Given a map task whose file and notes are empty, because they were not synced
     (tmp_path / "text").write_text("a\n")
     source = "def map(p, line): yield line, 1\ndef reduce(word, ones): yield sum(ones)"
-    (split,) = (s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], "letters")).splits(1, 1))
+    (split,) = (
+        s for _, s in Manifest(9, expand_all([f"{tmp_path}/text"], Reading("letters"))).splits(1, 1)
+    )
     job = MapReduceJob("app.py", source, {}, "lines", {"0": split}, 1, tmp_path / "job")
     synced = record_syncs(monkeypatch)
     job.make_folder()

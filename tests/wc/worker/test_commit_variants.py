@@ -28,6 +28,7 @@ from wc.counts import delta
 from wc.inputs.expand import expand
 from wc.jobs.folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.reading import Reading
 from wc.jobs.spec import COMMITS, JobSpec, SpecError
 from wc.transfer.export import export
 from wc.transfer.state_file import StateError
@@ -77,7 +78,7 @@ def submit(
         name, str(text), "whitespace", "strict", split_bytes, 1, ("h1",), True, time.time(),
         commit=commit,
     )  # fmt: skip
-    manifest = Manifest(spec.split_bytes, expand(str(text), spec.tokenizer))
+    manifest = Manifest(spec.split_bytes, expand(str(text), Reading(spec.tokenizer)))
     JobFolder(cluster.nodes[0].folder / "jobs" / name).prepare(spec, manifest, activate=True)
     return spec
 

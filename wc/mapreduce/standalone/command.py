@@ -66,6 +66,8 @@ def _parser() -> argparse.ArgumentParser:
         help="Save human-readable copies of the intermediate files in DIR.")  # fmt: skip
     add("--packages", type=absolute, metavar="DIR",
         help="Directory in which the app's pip packages are installed.")  # fmt: skip
+    add("--encoding", default="", metavar="NAME",
+        help="Encoding of files without a byte order mark (default: utf-8).")  # fmt: skip
     add("--json", action="store_true", help="Print the result as JSON.")
     return parser
 

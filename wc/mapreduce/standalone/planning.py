@@ -20,12 +20,14 @@ from wc.inputs.expand import expand_all
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.small_files import group_small_files
 from wc.jobs.manifests.splits import Split
+from wc.jobs.reading import Reading
 from wc.mapreduce import chaining
 from wc.mapreduce.errors import UsageError
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.loading import environment
 from wc.mapreduce.loading.source import AppSource
 from wc.mapreduce.readers import SPLITTABLE
+from wc.text.charset import codec_name
 
 #: Without --maps, use one map task per SPLIT_BYTES of input, up to MAX_MAPS tasks.
 SPLIT_BYTES, MAX_MAPS = 16 << 20, 1000
@@ -41,6 +43,10 @@ def plan(options: argparse.Namespace, cleanup: ExitStack) -> MapReduceJob:
         globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
     except ValueError as error:
         raise UsageError(f"--input {error}") from None
+    try:
+        encoding = codec_name(options.encoding)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
     output = Path(options.output).absolute()
     parent = options.folder or (gettempdir() if storage.is_url(options.output) else output.parent)
     folder = Path(parent).resolve() / f".{output.name}.{os.getpid()}"
@@ -52,16 +58,16 @@ def plan(options: argparse.Namespace, cleanup: ExitStack) -> MapReduceJob:
     workspace = msgspec.structs.replace(workspace, packages=options.packages or "")
     job = MapReduceJob(
         source.path, source.text, arguments, options.reader, {}, options.reduces, folder,
-        options.skip_bad_records, workspace,
+        options.skip_bad_records, workspace, encoding=encoding,
     )  # fmt: skip
     with environment.restored():
         reader = job.app.reader
     cleanup.enter_context(environment.restored())  # The sequential engine loads the app again.
-    return replace(job, reader=reader, splits=_splits(globs, reader, options.maps))
+    return replace(job, reader=reader, splits=_splits(globs, reader, options.maps, encoding))
 
 
-def _splits(globs: list[str], reader: str, maps: int | None) -> dict[str, Split]:
-    files = expand_all(chaining.resolve(globs), "whitespace")
+def _splits(globs: list[str], reader: str, maps: int | None, encoding: str) -> dict[str, Split]:
+    files = expand_all(chaining.resolve(globs), Reading(encoding=encoding))
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
     size = sum(file.size for file in files)

@@ -1,0 +1,51 @@
+"""Tell the user which rows are skipped, and when another tokenizer would suit the files."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from provision.reporting.formats import plural
+from provision.reporting.result import Listener
+from wc.core.files.links import without_secret
+from wc.core.files.printable import printable
+from wc.jobs.findings import Findings, SkippedRows
+
+#: How many files to list by name.
+MAX_LISTED = 5
+
+
+class InputNotes(TypedDict, total=False):
+    """Notes about a job's input. Each key is present only if there is something to report.
+
+    - ``skipped_rows``: the numbers of title rows and empty rows that were ignored, by file.
+    - ``hint``: a suggestion to use a different tokenizer.
+    """
+
+    skipped_rows: dict[str, SkippedRows]
+    hint: str
+
+
+def report(findings: Findings, listener: Listener) -> InputNotes:
+    """Show the findings, and return them for the command's result."""
+    notes = InputNotes()
+    if skipped := sorted(findings.skipped.items()):
+        notes["skipped_rows"] = {without_secret(path): rows for path, rows in skipped}
+    for path, rows in skipped[:MAX_LISTED]:
+        listener.say(f"{printable(path)}: skipped {_describe(rows)}")
+    if more := len(skipped[MAX_LISTED:]):
+        listener.say(f"Title rows or empty rows were also skipped in {plural(more, 'other file')}.")
+    if findings.table:
+        notes["hint"] = (
+            f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "
+            "To count only its 'text' column, use --tokenizer tweets-csv."
+        )
+        listener.say(notes["hint"])
+    return notes
+
+
+def _describe(rows: SkippedRows) -> str:
+    parts = (
+        (rows["title_rows"], "title row", "above the header"),
+        (rows["empty_rows"], "empty row", "at the end"),
+    )
+    return " and ".join(f"{plural(count, noun)} {place}" for count, noun, place in parts if count)

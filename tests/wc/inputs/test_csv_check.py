@@ -1,0 +1,56 @@
+"""Planning reports the rows that are skipped, and CSV files that are counted as plain text."""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from wc.inputs.expand import expand, expand_all
+from wc.jobs.findings import Findings
+from wc.jobs.reading import Reading
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize("codec", ["cp1252", "utf-16", "utf-8-sig"])
+@pytest.mark.parametrize("rows", [1, 3000])
+def test_skipped_rows_are_counted(
+    tmp_path: Path, pack: Callable[[bytes], bytes], codec: str, rows: int
+) -> None:
+    # Given titles and empty rows that may extend beyond what planning reads at first
+    path, findings = tmp_path / "a", Findings()
+    text = "Umfrage " * rows + "\r\n2026\t\r\nid\tGröße\r\n" + "1\tsehr groß\r\n" * rows
+    path.write_bytes(pack((text + "\t\r\n" * rows).encode(codec)))
+    # Expect their exact numbers
+    expand(str(path), Reading("tweets-csv-4", encoding="cp1252", column="Größe"), findings)
+    assert findings.skipped == {str(path): {"title_rows": 2, "empty_rows": rows}}
+    assert findings.utf16 == (codec == "utf-16")
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "is_table"),
+    [
+        ("a", b"id,text\n1,hello", True),
+        ("a.txt", "id\tText\r\n1\thello\r\n".encode("utf-16"), True),
+        ("a.csv.gz", gzip.compress(b"Tweets\nid;text\n1;hello\n", mtime=0), True),
+        ("a.csv", b"id,context\n1,hello\n", False),
+        ("a.txt", b"Images, text, sound\nred, green, blue\n", False),
+        ("a.txt", b"text\nmore\n", False),
+    ],
+)
+def test_a_text_column_is_noticed(
+    tmp_path: Path, name: str, content: bytes, is_table: bool
+) -> None:
+    (tmp_path / name).write_bytes(content)
+    expand(str(tmp_path / name), Reading(), findings := Findings())
+    assert bool(findings.table) == is_table
+
+
+def test_a_csv_file_is_noticed_after_many_other_files(tmp_path: Path) -> None:
+    for number in range(200):
+        (tmp_path / f"{number}.txt").write_text("words")
+    (tmp_path / "a.csv").write_text("id,text\n1,hello\n")
+    expand_all([f"{tmp_path}/*.txt", f"{tmp_path}/*.csv"], Reading(), findings := Findings())
+    assert findings.table == f"{tmp_path}/a.csv"

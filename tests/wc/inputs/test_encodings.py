@@ -1,0 +1,151 @@
+"""Files in other encodings give the same words and records as UTF-8, wherever they are split."""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from wc.inputs.expand import InputError, expand
+from wc.inputs.split_reader import BadInput
+from wc.inputs.transcoding import WrongEncoding
+from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.small_files import group_small_files
+from wc.jobs.manifests.splits import Split
+from wc.jobs.reading import Reading
+from wc.jobs.spec import JobSpec
+from wc.mapreduce.readers import records
+from wc.text.charset import codec_name
+from wc.worker.count_split import reader
+
+# In UTF-16 and UTF-32, U+0A05 next to U+4E00 contains the bytes of a newline.
+UNICODE = "un café\r\n\n\u4e00\u0a05\u4e00 😀\nlast"
+FILLER = "plain words\n" * 400
+
+
+def splits(pattern: Path, encoding: str, size: int = 1000, errors: str = "strict") -> list[Split]:
+    files = expand(str(pattern), Reading(errors=errors, encoding=encoding))
+    manifest = Manifest(size, group_small_files(files, 64, size))
+    return [split for _, split in manifest.splits(1, manifest.total)]
+
+
+def words(parts: list[Split], encoding: str, errors: str = "strict") -> list[str]:
+    spec = JobSpec("j", "/in", "whitespace", errors, 1, 1, ("h1",), True, 0, encoding=encoding)
+    return [
+        word for part in parts for word in b"".join(reader(spec, part)).decode("utf-8-sig").split()
+    ]
+
+
+def read(parts: list[Split], kind: str, encoding: str) -> list[tuple[tuple[str, int], str]]:
+    return [record for part in parts for record in records(part, kind, encoding=encoding)]
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    ("text", "codec", "option", "is_divided"),
+    [
+        ("\ufeff" + UNICODE, "utf-16-le", "", True),
+        ("\ufeff" + UNICODE, "utf-16-be", "cp1252", True),
+        ("\ufeff" + UNICODE, "utf-32-le", "", True),
+        ("\ufeff" + UNICODE, "utf-32-be", "", True),
+        ("\ufeff" + UNICODE, "utf-8", "cp1252", True),
+        ("\ufeffold Mac\rline endings\r", "utf-16-be", "", True),
+        (UNICODE, "utf-16-le", "utf-16-le", True),
+        ("un café\n“à”\xa05€\n", "cp1252", "cp1252", True),
+        ("表 ソ\n水車\n", "shift_jis", "shift_jis", False),
+        ("물 방아\n조용\n", "iso2022_kr", "iso2022_kr", False),
+        ("un café\nnoir\n", "cp500", "cp500", False),
+    ],
+)
+def test_any_split_size_gives_the_same_words_and_lines(
+    tmp_path: Path,
+    text: str,
+    codec: str,
+    option: str,
+    is_divided: bool,
+    pack: Callable[[bytes], bytes],
+) -> None:
+    # Given a file with a byte order mark, or with its encoding as an option
+    path, plain = tmp_path / "a", text.removeprefix("\ufeff")
+    path.write_bytes(pack(text.encode(codec)))
+    lines = plain.splitlines(keepends=True)
+    starts = [len(text) - len("".join(lines[number:])) for number in range(len(lines))]
+    offsets = [len(text[:start].encode(codec)) for start in starts]
+    for size in (*range(1, 12), 1000):
+        # If it is split anywhere, expect the original text, with offsets in the file's own bytes
+        parts = splits(path, option, size)
+        assert (len(parts) > 1) == (is_divided and pack is bytes and size < 1000)
+        assert words(parts, option) == plain.split()
+        found = [(key[1], line) for key, line in read(parts, "lines", option)]
+        assert found == list(zip(offsets, plain.splitlines(), strict=True))
+        chunks = "".join(chunk for _, chunk in read(parts, "chunk", option))
+        assert chunks == plain.replace("\r\n", "\n").replace("\r", "\n")
+    assert [whole for _, whole in read(parts, "file", option)] == [chunks]
+
+
+def test_small_files_are_decoded_separately(tmp_path: Path) -> None:
+    for number, codec in enumerate(["cp1252", "utf-16", "cp1252", "utf-8-sig"]):
+        (tmp_path / str(number)).write_text("café", codec)
+    parts = splits(tmp_path / "*", "cp1252")
+    assert max(part.file_count for part in parts) == 2
+    assert words(parts, "cp1252") == ["café"] * 4
+    assert [line for _, line in read(parts, "lines", "cp1252")] == ["café"] * 4
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize(
+    ("codec", "bad"), [("utf-16", b"\0\xd8 \0"), ("utf-16", b"x"), ("cp1252", b"\x81")]
+)
+def test_errors_give_the_offset_in_the_file(
+    tmp_path: Path, codec: str, bad: bytes, pack: Callable[[bytes], bytes]
+) -> None:
+    # Given invalid bytes beyond the part that planning reads
+    path, before = tmp_path / "a", f"é {FILLER}".encode(codec)
+    path.write_bytes(pack(before + bad))
+    parts, message = splits(path, "cp1252"), f"not valid {codec}.* at byte {len(before)}\\."
+    # Expect both kinds of job to locate them, unless they are to be replaced
+    with pytest.raises(WrongEncoding, match=message):
+        words(parts, "cp1252")
+    with pytest.raises(BadInput, match=message):
+        read(parts, "lines", "cp1252")
+    assert words(parts, "cp1252", "replace")[-1] == "\ufffd"
+
+
+@pytest.mark.parametrize(
+    ("content", "option", "reason"),
+    [
+        ("un café".encode(), "cp1252", "looks like UTF-8"),
+        ("un café ".encode() * 20 + b"\xff ", "cp1252", "looks like UTF-8"),
+        (FILLER.encode(), "utf-16-le", "looks like UTF-8"),
+        (FILLER.encode("utf-16-be"), "utf-16-le", "--encoding utf-16-be"),
+        (FILLER.encode("utf-16-le"), "cp1252", "--encoding utf-16-le"),
+        (b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR\0\0\2\xd0", "cp1252", "not a text file"),
+        (b"abc \x81", "cp1252", "not valid cp1252 at byte 4"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "file",
+)
+def test_planning_rejects_the_wrong_encoding(
+    tmp_path: Path, content: bytes, option: str, reason: str
+) -> None:
+    (tmp_path / "a").write_bytes(content)
+    with pytest.raises(InputError, match=reason):
+        splits(tmp_path / "a", option)
+
+
+def test_utf8_is_recognized_after_a_long_stretch_of_ascii(tmp_path: Path) -> None:
+    path = tmp_path / "a"
+    path.write_text(f"{FILLER}café", "utf-8")
+    with pytest.raises(WrongEncoding, match="looks like UTF-8"):
+        words(splits(path, "cp1252"), "cp1252", "replace")
+    # If a split is only valid UTF-8 by coincidence, expect it to be read as requested
+    path.write_text(f"“{FILLER}CAFÉ”", "cp1252")
+    assert words(splits(path, "cp1252"), "cp1252")[-1] == "CAFÉ”"
+
+
+def test_only_text_encodings_are_accepted() -> None:
+    assert [*map(codec_name, ["Windows-1252", "UTF8", "utf-16"])] == ["cp1252", "", "utf-16-le"]
+    for name in ("klingon", "base64", "rot13", "zlib", "unicode_escape", "undefined", "\0"):
+        with pytest.raises(ValueError, match="--encoding must be"):
+            codec_name(name)

@@ -1,0 +1,96 @@
+"""Examine both ends of a CSV file during planning, and spot CSV files among plain text."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from wc.inputs import storage, tables
+from wc.inputs.decompress import DECOMPRESSORS, decompressed
+from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
+from wc.jobs.findings import Findings, SkippedRows
+from wc.jobs.manifests.splits import Compression
+from wc.jobs.reading import Reading
+from wc.text import csv_titles, tokenizers
+from wc.text.csv_empty_rows import count_empty_rows
+from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header, names_in
+
+#: Enough to find a header below title rows, in any encoding.
+HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
+#: To keep planning fast, only the first files are searched for a `text` column, followed by the
+#: same number of files that are named like CSV files.
+SEARCHED_FILES = 50
+
+
+def refusal(
+    path: str, kind: Compression, content: bytes, reading: Reading, findings: Findings | None
+) -> str:
+    """Explain why a file cannot be counted as CSV, or return "" and note any skipped rows.
+
+    ``content`` is the start of the decompressed file. Raises OSError or Damaged if more of the file
+    is needed and cannot be read.
+    """
+    codec, _ = codec_of(content, reading.encoding)
+    skips_rows = tokenizers.tokenizer(reading.tokenizer).rules >= 4
+    text, is_whole = _text(content, codec), len(content) < HEAD_BYTES
+    header = _header(text, reading.column, is_whole)
+    if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
+        with storage.open_file(path) as file:
+            source = decompressed(file, kind) if kind in DECOMPRESSORS else file
+            content = source.read(HEADER_BYTES)
+        text, is_whole = _text(content, codec), len(content) < HEADER_BYTES
+        header = _header(text, reading.column, is_whole)
+    end = begin = text.encode()
+    if not is_whole:  # reaching the end of a compressed file would take as long as counting it
+        end = b"" if kind in DECOMPRESSORS else _end(path, codec)
+    if header and len(content) > HEAD_BYTES and not header.titles:
+        begin, is_whole = begin[:HEAD_BYTES], False  # leave the other records to the workers
+    if reason := tables.refusal(begin, None if is_whole else end, reading):
+        return reason
+    if findings and header and skips_rows:
+        rows = SkippedRows(
+            title_rows=header.titles, empty_rows=count_empty_rows(end, header.layout)
+        )
+        if any(rows.values()):
+            findings.skipped[path] = rows
+    return ""
+
+
+def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:
+    """Record the file in ``findings`` if it is the first CSV file with a `text` column."""
+    is_named = ".csv" in path or ".tsv" in path
+    if findings.table or findings.searched >= SEARCHED_FILES * (1 + is_named):
+        return
+    findings.searched += 1
+    text = _text(content, codec)
+    lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
+    if not any(COLUMN in names_in(line) for line in lines):
+        return
+    if (header := _header(text, COLUMN, is_whole=True)) and len(header.names) > 1:
+        record = header.layout.record.match(text + header.layout.line_end, header.size)
+        is_regular = record and len(header.layout.fields(record[1])) == len(header.names)
+        # Prose has a space after each comma.
+        if is_named or (is_regular and not header.layout.padded):
+            findings.table = path
+
+
+def _text(content: bytes, codec: str) -> str:
+    return content.decode(codec or "utf-8", "replace").removeprefix("\ufeff")
+
+
+def _header(text: str, column: str, is_whole: bool) -> Header | None:
+    with suppress(BadRecord):
+        return csv_titles.find_header(text, column, is_whole)
+    return None
+
+
+def _end(path: str, codec: str) -> bytes:
+    """Return the end of a file as UTF-8, including all of its trailing empty rows."""
+    with storage.open_file(path) as file:
+        size, length = file.seek(0, os.SEEK_END), HEAD_BYTES
+        while True:
+            start = file.seek(max(0, size - length) // 4 * 4)  # do not divide a code unit
+            text = _text(file.read(size - start), codec)
+            if not start or text.strip(f"{SEPARATORS} \r\n"):
+                return text.encode()
+            length *= 4

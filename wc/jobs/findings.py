@@ -1,0 +1,41 @@
+"""What planning notices about files that can be counted."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+import msgspec
+
+
+class SkippedRows(TypedDict):
+    """How many rows of a CSV file are ignored, above the header and at the end."""
+
+    title_rows: int
+    empty_rows: int
+
+
+class Findings(msgspec.Struct):
+    """Facts that hosts collect while they check files, and send to the controller.
+
+    - ``skipped``: the ignored rows of each CSV file that has any.
+    - ``table``: a CSV file with a `text` column that is being counted as plain text, or "".
+    - ``searched``: how many files have been checked for such a column.
+    - ``utf16``: whether any file is UTF-16 or UTF-32.
+    """
+
+    skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
+    table: str = ""
+    searched: int = 0
+    utf16: bool = False
+
+    def about(self, paths: set[str]) -> Findings:
+        """Return the findings that concern the given files."""
+        skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
+        return Findings(skipped, self.table if self.table in paths else "")
+
+    def merge(self, sent: object) -> None:
+        """Add a host's findings, which are given as JSON data."""
+        other = msgspec.convert(sent, Findings)
+        self.skipped |= other.skipped
+        self.table = self.table or other.table
+        self.utf16 |= other.utf16
