@@ -2,20 +2,23 @@
 
 A split must always produce the same counts, so the file's size and mtime are compared with the
 manifest before and after reading. A file forms a single split if it is compressed or if the
-tokenizer has to read it from the beginning.
+tokenizer has to read it from the beginning. For parts of CSV files, see record_reader.py.
 """
 
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from io import BufferedReader
+from itertools import chain
 from typing import Any, BinaryIO, cast
 
 from wc.core.files.printable import printable
-from wc.inputs import encodings, record_batches, storage
+from wc.inputs import encodings, storage, transcoding
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.manifests.splits import FileSplit, SharedFile
-from wc.text.split_boundaries import find_boundary
+from wc.jobs.reading import Reading
+from wc.text.split_boundaries import ReadAt, find_boundary
 
 PIECE_BYTES = 256 * 1024
 
@@ -42,85 +45,111 @@ class BadInput(ValueError):
 
 
 class SplitReader(Iterator[bytes]):
-    """Reads a split in chunks of up to 256 KiB.
+    """Reads a split 256 KiB at a time, and converts it to UTF-8.
 
     Every word that starts in the split is read in full. The file is closed when iteration finishes
     or fails, or when ``close`` is called.
 
-    The constructor raises ValueError if the split covers only part of a file that must be read
-    whole. Iteration raises OSError if the file is unreadable, InputChanged if it has changed, or
-    BadInput if it is corrupt.
+    Iteration raises OSError if the file is unreadable, InputChanged if it has changed, BadInput if
+    it is corrupt, WrongEncoding if it cannot be converted, or ValueError if the split covers only
+    part of a file that must be read whole.
     """
 
-    def __init__(self, split: FileSplit, splittable: bool) -> None:
-        records = split.compression == "records"
-        whole = split.compression in DECOMPRESSORS or not (splittable or records)
-        if whole and (split.offset, split.length) != (0, split.size):
-            raise ValueError(
-                f"{printable(split.path)} must be read whole (bytes 0 to {split.size}), but the "
-                f"split covers bytes {split.offset} to {split.offset + split.length}."
-            )
+    def __init__(self, split: FileSplit, reading: Reading) -> None:
+        self._split, self._reading = split, reading
         self.start = 0
         """The file offset at which the stream starts, set when the first chunk is read. For
         compressed files, it refers to the decompressed data.
         """
         self.path = split.path
         self.read = 0
-        """Number of bytes read from the stream."""
-        self._pieces = self._read(split, splittable)
+        """Number of bytes read from the stream, before conversion to UTF-8."""
+        self._pieces = self._read()
 
     def place(self, offset: int) -> tuple[str, int]:
         """Convert an offset within the split to (file path, offset within that file)."""
         return self.path, self.start + offset
 
     def __next__(self) -> bytes:
-        piece = next(self._pieces)
-        self.read += len(piece)
-        return piece
+        return next(self._pieces)
 
     def close(self) -> None:
         self._pieces.close()
 
-    def _read(self, split: FileSplit, splittable: bool) -> Generator[bytes, None, None]:
-        if split.compression in DECOMPRESSORS:
+    def _read(self) -> Generator[bytes, None, None]:
+        split, packed = self._split, self._split.compression in DECOMPRESSORS
+        if (packed or self._reading.is_csv) and split.length != split.size:
+            raise ValueError(
+                f"{printable(split.path)} must be read whole (bytes 0 to {split.size}), but the "
+                f"split covers bytes {split.offset} to {split.offset + split.length}."
+            )
+        if packed:
             with open_split(split) as content:
-                while piece := content.read(PIECE_BYTES):
-                    yield piece
-            return
-        with storage.open_file(split.path) as file:
-            require_unchanged(split, file)
-            yield from self._ranged(split, splittable, file)
-            require_unchanged(split, file)
+                first = content.read(PIECE_BYTES)
+                codec, mark = encodings.codec_of(first, self._reading.encoding)
+                self.start = mark if codec else 0  # the tokenizer handles a UTF-8 mark here
+                rest = iter(partial(content.read, PIECE_BYTES), b"")
+                yield from self._as_utf8(chain([first[self.start :]], rest), codec)
+        else:
+            with reading_at(split) as read_at:
+                yield from self._ranged(read_at)
 
-    def _ranged(
-        self, split: FileSplit, splittable: bool, file: BinaryIO
-    ) -> Generator[bytes, None, None]:
-        def read_at(offset: int, length: int) -> bytes:
-            file.seek(offset)
-            data = file.read(length)
-            if len(data) < min(length, split.size - offset):
-                raise InputChanged(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
-            return data
-
-        end = split.offset + split.length
-        position, stops = split.offset, iter([end])
-        if splittable:
-            for position in find_boundary(read_at, split.size, split.offset):
-                if position >= end:
+    def _ranged(self, read_at: ReadAt) -> Iterator[bytes]:
+        size, start = self._split.size, self._split.offset
+        end = start + self._split.length
+        codec, mark = self._codec(read_at)
+        if codec:
+            start, end = transcoding.line_range(read_at, size, start, end, codec)
+            stops = iter([end])
+        else:
+            for start in find_boundary(read_at, size, self._split.offset):
+                if start >= end:
                     return  # no word starts in this split
-            stops = find_boundary(read_at, split.size, end)
-        if split.compression == "mark":
-            position = max(position, len(encodings.MARK))
-        self.start = position
-        if split.compression == "records":
-            header = record_batches.header(split.path, read_at)
-            self.start -= len(header)
-            yield header
+            stops = find_boundary(read_at, size, end)
+        self.start = max(start, mark)
+        yield from self._as_utf8(self._until(read_at, stops), codec)
+
+    def _codec(self, read_at: ReadAt) -> tuple[str, int]:
+        """Return the file's codec ("" for UTF-8) and the length of its byte order mark."""
+        first = b"" if self._split.compression == "none" else read_at(0, encodings.MARK_BYTES)
+        return encodings.codec_of(first, self._reading.encoding)
+
+    def _until(self, read_at: ReadAt, stops: Iterable[int]) -> Iterator[bytes]:
+        position = self.start
         for stop in stops:
             while position < stop:
                 piece = read_at(position, min(PIECE_BYTES, stop - position))
                 position += len(piece)
                 yield piece
+
+    def _as_utf8(self, pieces: Iterable[bytes], codec: str) -> Iterator[bytes]:
+        def counted() -> Iterator[bytes]:
+            for piece in pieces:
+                self.read += len(piece)
+                yield piece
+
+        return transcoding.to_utf8(self.path, counted(), codec, self._reading.errors, self.start)
+
+
+@contextmanager
+def reading_at(split: FileSplit, *, read_ahead: bool = True) -> Iterator[ReadAt]:
+    """Open a split's file for random access. Raises OSError or InputChanged.
+
+    Without ``read_ahead``, only the requested bytes of a remote file are downloaded.
+    """
+
+    def read_at(offset: int, length: int) -> bytes:
+        file.seek(offset)
+        data = file.read(length)
+        if len(data) < min(length, split.size - offset):
+            raise InputChanged(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
+        return data
+
+    with storage.open_file(split.path) as opened:
+        file = opened if read_ahead else getattr(opened, "raw", opened)
+        require_unchanged(split, file)
+        yield read_at
+        require_unchanged(split, file)
 
 
 @contextmanager

@@ -30,7 +30,8 @@ from wc.core.files.links import without_secret
 from wc.core.messages import sentence
 from wc.inputs import storage
 from wc.verify import serial_count, word_table
-from wc.verify.serial_count import Part, Progress
+from wc.verify.file_text import Part
+from wc.verify.serial_count import Progress
 
 #: The minimum amount of input per process. Larger files are divided into parts of this size.
 PART_BYTES = 4 << 20

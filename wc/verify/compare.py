@@ -8,6 +8,7 @@ only the sorted set is checked.
 
 from __future__ import annotations
 
+import codecs
 import heapq
 import json
 from collections import Counter
@@ -29,7 +30,8 @@ from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import View
 from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, serial_count, tweets, word_table
-from wc.verify.serial_count import Part, Progress
+from wc.verify.file_text import Part, codec_of
+from wc.verify.serial_count import Progress
 
 
 class NotVerifiable(Exception):
@@ -87,7 +89,8 @@ def _recount(
         if file.compression == "records":
             records.setdefault(file.path, {})[file.offset, file.length] = times
         else:
-            whole = Part(file.path, file.compression == "mark")
+            marked = file.compression == "mark"
+            whole = Part(file.path, marked, encoding=spec.encoding, column=spec.column)
             groups.setdefault(times, []).append((whole, file.size))
     counts: Counter[str] = Counter()
     try:
@@ -98,12 +101,22 @@ def _recount(
             else:
                 counts.update({word: times * n for word, n in once.items()})
         for path, batches in records.items():
-            words = tweets.count_records(path, batches, spec.errors, spec.rules)
-            counts.update(words if spec.rules == 1 else serial_count.composed(words, spec.rules))
+            counts.update(_count_batches(path, batches, spec))
     except (OSError, ValueError) as error:
         raise NotVerifiable(all_cores.reason(error)) from None
     total = sum(file.size for file in files)
     return counts, {"files": len(files), "bytes": total, "words": len(counts)}
+
+
+def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec) -> Counter[str]:
+    data = Path(path).read_bytes()
+    decoder = codecs.getincrementaldecoder(codec_of(data, spec.encoding))(spec.errors)
+    try:
+        words = tweets.count_records(data, batches, decoder, spec.rules, spec.column)
+    except ValueError as error:
+        error.add_note(f"The error occurred while counting {path!r}.")
+        raise
+    return words if spec.rules == 1 else serial_count.composed(words, spec.rules)
 
 
 def _require_unchanged(file: Any, spec: JobSpec) -> None:

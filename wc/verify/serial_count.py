@@ -6,49 +6,23 @@ uses a different algorithm. It counts all files with `str.split` and a single `C
 applies the tokenizer's rules to each distinct word.
 """
 
-import bz2
-import lzma
 import re
-import sys
-import zlib
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import AbstractContextManager
 from functools import partial
-from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
+from io import BufferedReader, TextIOWrapper
 from itertools import filterfalse, groupby
-from typing import Any, NamedTuple
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
 from wc.verify import tweets
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
+from wc.verify.file_text import CHUNK, Part, codec_of, compression, text_of
 
 Progress = Callable[[int], None]
 """Called periodically with the total number of bytes read from disk so far."""
 
-CHUNK = 1 << 16  # read size, in bytes or characters
-DECOMPRESSORS: dict[str, Callable[[], Any]] = {
-    "gzip": partial(zlib.decompressobj, 31),  # 31 selects the gzip container format
-    "bzip2": bz2.BZ2Decompressor,
-    "xz": lzma.LZMADecompressor,
-    "zstd": zstd.ZstdDecompressor,
-}
-DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
 REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
-
-
-class Part(NamedTuple):
-    """All or part of a file. `marked` is True if there is a byte order mark to skip."""
-
-    path: str
-    marked: bool = False
-    start: int = 0
-    end: int | None = None
 
 
 def count_files(
@@ -108,13 +82,9 @@ def count_parts(
             unreported = 0
 
     for part in parts:
-        encoding = "utf-8-sig" if part.marked else "utf-8"
-        with (
-            open_file(part.path) if open_file else open(part.path, "rb") as disk,
-            TextIOWrapper(_content(disk, part), encoding, errors, newline="\n") as text,
-        ):
+        with open_file(part.path) if open_file else open(part.path, "rb") as disk:
             try:
-                add(counts, text, read)
+                add(counts, text_of(disk, part, errors), read, part)
             except ValueError as error:
                 error.add_note(f"The error occurred while counting {part.path!r}.")
                 raise
@@ -125,12 +95,14 @@ def count_parts(
 
 
 def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
-    """Divide a file into parts of roughly `size` bytes. Compressed and CSV files stay whole.
+    """Divide a file into parts of roughly `size` bytes.
 
     Each part is extended to the next ASCII whitespace, so words and characters are never split.
+    Compressed files, CSV files and files that are not in UTF-8 stay whole.
     """
     with open(whole.path, "rb") as disk:
-        if _compression(disk) or tokenizer.startswith("tweets"):
+        is_utf8 = codec_of(disk.peek(), whole.encoding) == "utf-8"
+        if compression(disk) or not is_utf8 or tokenizer.startswith("tweets"):
             yield whole
             return
         part = whole
@@ -145,64 +117,9 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
             part = Part(whole.path, start=position + space.end())
 
 
-def _content(disk: BufferedReader, part: Part) -> BufferedReader:
-    """Return a reader for all or part of a file, decompressing it if necessary."""
-    if part.start or part.end is not None:
-        disk.seek(part.start)
-        return disk if part.end is None else BufferedReader(_Chunks(_until(disk, part.end)))
-    kind = _compression(disk)
-    return BufferedReader(_Chunks(_streams(disk, kind))) if kind else disk
-
-
-def _compression(disk: BufferedReader) -> str:
-    start = disk.peek(10)
-    if start.startswith(b"\x1f\x8b"):
-        return "gzip"
-    if start.startswith(b"\xfd7zXZ\x00"):
-        return "xz"
-    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable frame
-        return "zstd"
-    return "bzip2" if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start) else ""
-
-
-def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
-    while data := disk.read(min(CHUNK, end - disk.tell())):
-        yield data
-
-
-def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
-    """Decompress a file that may contain several concatenated streams, skipping any padding."""
-    while data := disk.read(CHUNK):
-        while data := data.lstrip(b"\0\t\n\r\x1a "):
-            stream = DECOMPRESSORS[kind]()
-            while not stream.eof:
-                try:
-                    yield stream.decompress(data)
-                except DAMAGED as error:
-                    raise ValueError(f"The {kind} file is corrupt: {error}") from None
-                data = stream.unused_data if stream.eof else disk.read(CHUNK)
-                if not data and not stream.eof:
-                    raise ValueError(f"The {kind} file is truncated.")
-
-
-class _Chunks(RawIOBase):
-    """A file-like wrapper around an iterator of byte chunks."""
-
-    def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks, self._chunk = chunks, BytesIO()
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        while not (size := self._chunk.readinto(buffer)):
-            if (chunk := next(self._chunks, None)) is None:
-                return 0
-            self._chunk = BytesIO(chunk)
-        return size
-
-
-def _add_spaced(counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None]) -> None:
+def _add_spaced(
+    counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None], _: Part
+) -> None:
     """Add the whitespace-separated words in `text` to `counts`."""
     rest = ""  # a word that may continue in the next block
     while block := text.read(max(CHUNK, len(rest))):
@@ -214,14 +131,18 @@ def _add_spaced(counts: Counter[str], text: TextIOWrapper, read: Callable[[int],
 
 
 def _add_tweets(
-    counts: Counter[str], text: TextIOWrapper, read: Callable[[int], None], rules: int = 2
+    counts: Counter[str],
+    text: TextIOWrapper,
+    read: Callable[[int], None],
+    part: Part,
+    rules: int = 2,
 ) -> None:
-    def lines() -> Iterator[str]:
-        for line in text:
-            yield line
-            read(len(line))
+    def blocks() -> Iterator[str]:
+        while block := text.read(CHUNK):
+            yield block
+            read(len(block))
 
-    counts.update(tweets.count(lines(), rules))
+    counts.update(tweets.count(blocks(), rules, part.column))
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:
@@ -295,11 +216,14 @@ _COUNTERS: dict[str, tuple[Callable[..., None], Callable[[Counter[str]], Counter
     "whitespace": (_add_spaced, _unchanged),
     "letters": (_add_spaced, _letters),
     "tweets-csv": (partial(_add_tweets, rules=1), _unchanged),
-    # Versions 2 and 3 of the tokenizer rules (wc/text/tokenizers.py).
+    # Later versions of the tokenizer rules (wc/text/tokenizers.py).
     "whitespace-2": (_add_spaced, _whitespace_2),
     "letters-2": (_add_spaced, _letters_2),
     "tweets-csv-2": (_add_tweets, composed),
     "whitespace-3": (_add_spaced, partial(_whitespace_2, rules=3)),
     "letters-3": (_add_spaced, partial(_letters_2, rules=3)),
     "tweets-csv-3": (_add_tweets, partial(composed, rules=3)),
+    "whitespace-4": (_add_spaced, partial(_whitespace_2, rules=4)),
+    "letters-4": (_add_spaced, partial(_letters_2, rules=4)),
+    "tweets-csv-4": (partial(_add_tweets, rules=4), partial(composed, rules=4)),
 }

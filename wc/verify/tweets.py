@@ -1,178 +1,143 @@
-"""Recount the `text` column of a CSV file of tweets, for `verify`.
+"""Recount one column of a CSV file, for `verify`.
 
-This shares no code with the workers' parser in wc/text/. It reads the header with Python's csv
-module and parses the records one character at a time.
+This shares no code with the workers' parser or their search for record boundaries. It reads every
+file from beginning to end with Python's csv module, however the job divided it.
 """
 
+import codecs
 import csv
-import re
+import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, islice, takewhile
-from typing import NamedTuple
+from itertools import accumulate, chain, pairwise
 
-_NA = """#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None|n/a
-|nan|null""".replace("\n", "").split("|")
+from wc.verify.csv_dialect import Dialect, detect
 
-
-class _Dialect(NamedTuple):
-    """A file's CSV dialect and the position of its `text` column.
-
-    ``start`` is the character offset of the header. ``padded`` is True if every separator is
-    followed by a space.
-    """
-
-    separator: str
-    line_end: str
-    padded: bool
-    start: int
-    column: int
+_MISSING = """|#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None
+|n/a|nan|null"""
+_NA = set(_MISSING.replace("\n", "").split("|"))
+#: How much of a file to search for the header.
+HEADER_CHARACTERS = 1_000_000
+# Unlike pandas, the csv module ends a record at both \r and \n, and can skip spaces at the start of
+# a line. Where these are ordinary text, they are replaced by surrogates, which no input contains.
+_CR, _LF, _SPACE = "\ud800", "\ud801", "\ud802"
 
 
-def count(lines: Iterable[str], rules: int = 2) -> Counter[str]:
+def count(chunks: Iterable[str], rules: int = 2, column: str = "text") -> Counter[str]:
     """Count the words in a CSV file. Raises ValueError if it is malformed.
 
     ``rules`` is the tokenizer version. Version 1 assumes commas and LF line endings instead of
-    detecting the dialect.
+    detecting the dialect. Version 4 skips title rows, and empty rows at the end.
     """
-    counts: Counter[str] = Counter()
-    lines = iter(lines)
-    begin = "".join(islice(lines, 100)).removeprefix("\ufeff")
-    dialect = _detect_dialect(begin) if rules > 1 else _default_dialect(begin)
-    records = _records(chain(begin[dialect.start :], chain.from_iterable(lines)), dialect)
-    header = next(records)
-    for number, record in enumerate(records, start=2):
-        if len(record) > len(header):
-            raise ValueError(
-                f"Record {number} has {len(record)} fields, but the header has only {len(header)}."
-            )
-        text = record[dialect.column] if dialect.column < len(record) else ""
-        text = "nan" if text == "" or text in _NA else text
-        counts.update(text.split(" "))
-    return counts
+    return Counter(chain.from_iterable(_words(chunks, rules, column)))
 
 
 def count_records(
-    path: str, parts: Mapping[tuple[int, int], int], errors: str = "strict", rules: int = 2
+    data: bytes,
+    parts: Mapping[tuple[int, int], int],
+    decoder: codecs.IncrementalDecoder,
+    rules: int = 2,
+    column: str = "text",
 ) -> Counter[str]:
     """Count the words in selected byte ranges of a CSV file.
 
-    `parts` maps each (offset, length) to the number of times it should be counted. Raises OSError,
-    or ValueError if a range contains a partial record.
+    `parts` maps each (offset, length) to the number of times it should be counted. Raises
+    ValueError if a range contains a partial record.
     """
-    with open(path, "rb") as file:
-        data = file.read()
-    # Latin-1 makes character offsets equal byte offsets, and preserves the ASCII delimiters.
-    text = data.decode("latin-1")
-    dialect = _detect_dialect(text) if rules > 1 else _default_dialect(text)
-    read = dialect.start
-
-    def characters() -> Iterator[str]:
-        nonlocal read
-        for character in text[read:]:
-            read += 1
-            yield character
-
-    ends = [read for _ in _records(characters(), dialect)]
-    header, boundaries = data[: ends[0]], {*ends, len(data)}
+    cuts = sorted({0, len(data), *(offset for offset, _ in parts), *map(sum, parts)})
+    chunks = [decoder.decode(data[start:end], end == len(data)) for start, end in pairwise(cuts)]
+    characters = dict(zip(cuts, accumulate(map(len, chunks), initial=0), strict=True))
+    text = "".join(chunks)
+    dialect = _dialect(text[:HEADER_CHARACTERS], rules, column)
+    rows = _rows([text[dialect.start :]], dialect)
+    width, boundaries = 0, {len(text)}
+    for end, fields, _ in rows:
+        width = width or len(fields)
+        boundaries.add(end)
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
-        if not {offset, offset + length} <= boundaries:
-            raise ValueError(
-                f"{path}: Bytes {offset} to {offset + length} contain a partial record."
-            )
-        part = (header + data[offset : offset + length]).decode("utf-8", errors)
-        counts.update({word: times * n for word, n in count([part], rules).items()})
+        start, end = characters[offset], characters[offset + length]
+        if not {start, end} <= boundaries:
+            raise ValueError(f"Bytes {offset} to {offset + length} contain a partial record.")
+        for _, fields, _ in _rows([text[start:end]], dialect):
+            for word in _split(fields, dialect.column, width):
+                counts[word] += times
     return counts
 
 
-def _default_dialect(begin: str) -> _Dialect:
-    header = next(_records(begin, _Dialect(",", "\n", False, 0, 0)), [])
-    if "text" not in header:
-        raise ValueError(f"The header has no 'text' column: {header!r:.200}")
-    return _Dialect(",", "\n", False, 0, header.index("text"))
-
-
-def _detect_dialect(begin: str) -> _Dialect:
-    """Detect the CSV dialect from the start of a file.
-
-    Raises ValueError if there is no `text` column.
-    """
-    lines = re.findall(r"[^\r\n]*(?:\r*\n|\r+)|[^\r\n]+$", begin[:1_000_000])
-    separators = ",;\t|"
-    before = list(takewhile(lambda line: not line.strip(" \t\r\n"), lines))
-    if named := re.fullmatch(r'"?sep=([,;\t|])"?\s+', "".join(lines[:1])):
-        separators = named[1]
-        before = [lines[0], *takewhile(lambda line: not line.strip(" \t\r\n"), lines[1:])]
-    start = len("".join(before))
-    lines = lines[len(before) :]
-    similar: list[_Dialect] = []
-    for separator in separators:
-        rows = csv.reader(lines, delimiter=separator)
-        try:
-            names = next(rows, [])
-        except csv.Error as error:
-            raise ValueError(f"Cannot parse the header: {error}") from None
-        padded = len(names) > 1 and all(name[:1] == " " for name in names[1:])
-        if padded:
-            rows = csv.reader(lines, delimiter=separator, skipinitialspace=True)
-            names = names[:1] + next(rows)[1:]
-        last = lines[rows.line_num - 1] if names else ""
-        line_end = "\r\n" if last.endswith("\r\n") else "\r" if last.endswith("\r") else "\n"
-        exact = [n for n, name in enumerate(names) if name == "text"]
-        if exact:
-            return _Dialect(separator, line_end, padded, start, exact[0])
-        alike = [n for n, name in enumerate(names) if name.strip().lower() == "text"]
-        similar = similar or [_Dialect(separator, line_end, padded, start, n) for n in alike]
-    if len(similar) != 1:
-        raise ValueError(f"The header has no 'text' column: {''.join(lines[:1])!r:.200}")
-    return similar[0]
-
-
-def _records(  # noqa: PLR0912  # a state machine is a list of cases
-    characters: Iterable[str], dialect: _Dialect
-) -> Iterator[list[str]]:
-    """Yield CSV records, parsed as pandas would parse them with an explicit line terminator."""
-    record: list[str] = []
-    field = ""
-    newline = dialect.line_end[-1:]
-    returns = ""  # carriage returns that may be part of a line ending
-    state = "blank line"  # only spaces and tabs so far, which are kept in `field`
-    for character in characters:
-        if character == "\r" and dialect.line_end == "\r\n" and state != "quoted":
-            returns += character
+def _words(chunks: Iterable[str], rules: int, column: str) -> Iterator[list[str]]:
+    """Yield the words of each record."""
+    begin, chunks = "", iter(chunks)
+    while len(begin) < HEADER_CHARACTERS and (chunk := next(chunks, None)) is not None:
+        begin += chunk
+    dialect = _dialect(begin, rules, column)
+    rows = _rows(chain([begin[dialect.start :]], chunks), dialect)
+    width = len(next(rows)[1])
+    filler = dialect.separator + " \t\r\n"
+    empty: Counter[tuple[str, ...]] = Counter()  # these count only if another record follows
+    for _, fields, line in rows:
+        if rules >= 4 and not line.lstrip(filler):
+            empty[tuple(fields)] += 1
             continue
-        if returns and character != "\n":
-            field += returns
-            state = "in field"
-        returns = ""
-        new_field = state == "new field" or (state == "blank line" and not field)
-        if state == "quoted" and character != '"':
-            field += character
-        elif state == "quoted":
-            state = "quote seen"
-        elif state == "quote seen" and character == '"':
-            field += character
-            state = "quoted"
-        elif new_field and character == '"':
-            state = "quoted"
-        elif character == dialect.separator:
-            record.append(field)
-            field = ""
-            state = "new field"
-        elif character == newline:
-            if state != "blank line":
-                yield [*record, field]
-            record = []
-            field = ""
-            state = "blank line"
-        elif dialect.padded and state == "new field" and character == " ":
-            continue
-        else:
-            field += character
-            if state != "blank line" or character not in " \t\n":
-                state = "in field"
-    if state == "quoted":
-        raise ValueError("The file ends inside a quoted field.")
-    if state != "blank line":
-        yield [*record, field]
+        while empty:
+            earlier, times = empty.popitem()
+            yield _split([*earlier], dialect.column, width) * times
+        yield _split(fields, dialect.column, width)
+
+
+def _split(fields: list[str], column: int, width: int) -> list[str]:
+    if len(fields) > width:
+        raise ValueError(
+            f"The record {fields!r:.200} has {len(fields)} fields, but the header has only {width}."
+        )
+    text = fields[column] if column < len(fields) else ""
+    text = text.replace(_CR, "\r").replace(_LF, "\n").replace(_SPACE, " ")
+    return ["nan"] if text in _NA else text.split(" ")
+
+
+def _dialect(begin: str, rules: int, column: str) -> Dialect:
+    csv.field_size_limit(sys.maxsize)
+    mark = int(begin.startswith("\ufeff"))
+    if rules > 1:
+        dialect = detect(begin[mark:], column, rules)
+        return dialect._replace(start=mark + dialect.start)
+    header = next((fields for _, fields, _ in _rows([begin[mark:]], Dialect())), [])
+    if column not in header:
+        raise ValueError(f"The header has no {column!r} column: {header!r:.200}")
+    return Dialect(start=mark, column=header.index(column))
+
+
+def _rows(chunks: Iterable[str], dialect: Dialect) -> Iterator[tuple[int, list[str], str]]:
+    """Yield the end offset, the fields and the last line of every row that is not blank."""
+    newline = dialect.line_end[-1]
+    returns = "\r" if dialect.line_end == "\r\n" else ""
+    blank = " \t\n".replace(dialect.separator, "")
+    end, content, ended = dialect.start, "", False
+
+    def masked_lines() -> Iterator[str]:
+        nonlocal end, content, ended
+        for line in _lines(chunks, newline):
+            end += len(line) + 1
+            content = line.rstrip(returns)
+            masked = content.replace("\r", _CR).replace("\n", _LF) + line[len(content) :] + newline
+            yield _SPACE + masked[1:] if masked[0] == " " else masked
+        ended = True
+
+    rows = csv.reader(masked_lines(), delimiter=dialect.separator, skipinitialspace=dialect.padded)
+    for fields in rows:
+        if ended:
+            raise ValueError("The file ends inside a quoted field.")
+        if content.lstrip(blank):
+            yield end, fields, content
+
+
+def _lines(chunks: Iterable[str], newline: str) -> Iterator[str]:
+    """Yield each line without its ``newline`` character."""
+    rest = ""
+    for chunk in chunks:
+        first, *others = chunk.split(newline)
+        rest += first
+        for following in others:
+            yield rest
+            rest = following
+    yield rest

@@ -18,6 +18,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.counts import kernel
 from wc.jobs.spec import JobSpec
 from wc.text import tokenizers
+from wc.text.tweets_csv import Part
 from wc.worker.count_split import SplitAbandoned
 from wc.worker.crash_points import CrashPoints
 
@@ -36,12 +37,13 @@ class Deltas:
         store: ResultStore,  # noqa: ARG002 - PerWord needs it
         spec: JobSpec,
         pieces: Iterable[bytes],
+        part: Part | None,
     ) -> bytes:
         """Count the words in a split and return the encoded counts.
 
         SplitAbandoned and any errors from the counting code are propagated.
         """
-        return kernel.count(pieces, spec.rule, spec.errors)
+        return kernel.count(pieces, spec.rule, spec.errors, spec.column, part)
 
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
@@ -86,9 +88,11 @@ class Pipeline(Deltas):
 class PerWord(Deltas):
     """Sends one increment per word while reading a split, then marks the split as done."""
 
-    def count(self, store: ResultStore, spec: JobSpec, pieces: Iterable[bytes]) -> bytes:
+    def count(
+        self, store: ResultStore, spec: JobSpec, pieces: Iterable[bytes], part: Part | None
+    ) -> bytes:
         try:
-            for words in tokenizers.words(pieces, spec.rule, spec.errors):
+            for words in tokenizers.words(pieces, spec.rule, spec.errors, spec.column, part):
                 for word in words:
                     store.increment([(word, 1)])
                     self.crash.at("between-increments")

@@ -21,11 +21,13 @@ from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
 from wc.inputs.not_utf8 import explain
+from wc.inputs.record_reader import RecordReader
 from wc.inputs.shared_split_reader import SharedSplitReader
 from wc.inputs.split_reader import SplitReader
+from wc.inputs.transcoding import WrongEncoding
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
-from wc.text import tokenizers
+from wc.text.tweets_csv import Part
 from wc.text.word_limit import LONGEST_WORD
 
 log = logging.getLogger(__name__)
@@ -48,6 +50,7 @@ FINAL = (
     kernel.WordTooLong,
     split_reader.InputChanged,
     split_reader.BadInput,
+    WrongEncoding,
     TooManyWords,
     FileNotFoundError,
     PermissionError,
@@ -101,7 +104,7 @@ def count_split(
             raise TooManyWords(
                 f"{split.describe()}: The counts take up {len(delta):,} bytes, which exceeds the "
                 f"Redis limit of {LARGEST_DELTA:,}. Use a smaller --split-size. If the file is "
-                "compressed or in CSV format, divide it into smaller files."
+                "counted as a single split, divide it into smaller files."
             )
         return delta
     except SplitAbandoned:
@@ -132,8 +135,15 @@ def count_split(
 def reader(spec: JobSpec, split: Split) -> Pieces:
     """Create the appropriate reader for a split."""
     if isinstance(split, SharedSplit):
-        return SharedSplitReader(split)
-    return SplitReader(split, tokenizers.tokenizer(spec.tokenizer).splittable)
+        return SharedSplitReader(split, spec.encoding, spec.errors)
+    if spec.reading.is_csv and split.length != split.size:
+        return RecordReader(split, spec.reading)
+    return SplitReader(split, spec.reading)
+
+
+def csv_part(pieces: Pieces) -> Part | None:
+    """Prepare to read part of a CSV file. Returns None for any other kind of split."""
+    return pieces.part() if isinstance(pieces, RecordReader) else None
 
 
 def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
@@ -149,6 +159,9 @@ def _describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
             f"{printable(path)} contains a word longer than {LONGEST_WORD >> 20} MiB at byte "
             f"{offset}. Check that it is a text file."
         )
+    if isinstance(error, kernel.BadRecord):
+        reason = pieces.explain(error) if isinstance(pieces, RecordReader) else error
+        return pieces.path, f"{printable(pieces.path)}: {reason}"
     text, path = str(error), pieces.path
     name = printable(path)
     return path, text if name in text else f"{name}: {type(error).__name__}: {text}"

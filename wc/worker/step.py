@@ -34,7 +34,7 @@ from wc.jobs import losses
 from wc.jobs.spec import JobSpec
 from wc.worker.commit_variants import variants
 from wc.worker.committer import Committer, ShutdownRequested
-from wc.worker.count_split import Failure, SplitAbandoned, count_split, reader
+from wc.worker.count_split import Failure, SplitAbandoned, count_split, csv_part, reader
 from wc.worker.crash_points import CrashPoints
 from wc.worker.known_deltas import known_deltas
 from wc.worker.lease_keeper import LeaseKeeper
@@ -222,7 +222,7 @@ class Stepper:
         leased = self._under_lease(spec.name, claim, pieces)
         store = self._replicas.by_name[claim.home].job(spec.name)
         count = partial(self._variants[spec.commit].count, store, spec, leased)
-        return count_split(spec, claim, self._name, pieces, count)
+        return count_split(spec, claim, self._name, pieces, lambda: count(csv_part(pieces)))
 
     def _under_lease(self, job: str, claim: Claim, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield a split's chunks, raising SplitAbandoned if the lease is lost."""

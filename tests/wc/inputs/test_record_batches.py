@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 from collections import Counter
 from pathlib import Path
 
@@ -9,9 +10,25 @@ import pytest
 
 from wc.counts import delta, kernel
 from wc.inputs.record_batches import record_batches
-from wc.inputs.split_reader import SplitReader
+from wc.inputs.record_reader import RecordReader
 from wc.jobs.manifests.splits import FileSplit
-from wc.verify import tweets
+from wc.jobs.reading import Reading
+from wc.verify import file_text, tweets
+
+
+def streamed(path: Path, reading: Reading) -> list[Counter[str]]:
+    """Count each batch of three records as a worker does, and check that `verify` agrees."""
+    status, data, batches = path.stat(), path.read_bytes(), []
+    decoder = codecs.getincrementaldecoder(file_text.codec_of(data, reading.encoding))
+    rules = int(reading.tokenizer[-1])
+    for batch in record_batches(str(path), 3, reading):
+        split = FileSplit(str(path), *batch, status.st_size, status.st_mtime_ns, "records")
+        pieces = RecordReader(split, reading)
+        words = Counter(delta.unpack(kernel.count(pieces, reading.tokenizer, part=pieces.part())))
+        twice = tweets.count_records(data, {batch: 2}, decoder(), rules, reading.column)
+        assert twice == words + words
+        batches.append(words)
+    return batches
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
@@ -20,12 +37,27 @@ def test_batches_of_tweets(tmp_path: Path, line_end: str, begin: str) -> None:
     rows = [*begin.split("\n"), "1;tea", '2;"now; then"', "", '3;"green\ntea"', "4;tea"]
     path = tmp_path / "tweets.csv"
     path.write_text(line_end.join([*rows, ""]), newline="")
-    status = path.stat()
-    words: Counter[str] = Counter()
-    parts = dict.fromkeys(record_batches(str(path), 3), 1)
-    for offset, length in parts:
-        split = FileSplit(str(path), offset, length, status.st_size, status.st_mtime_ns, "records")
-        words.update(delta.unpack(kernel.count(SplitReader(split, False), "tweets-csv-2")))
-    assert len(parts) == 2
-    assert words == {"tea": 2, "now;": 1, "then": 1, "green\ntea": 1}
-    assert tweets.count_records(str(path), parts) == words
+    first = {"tea": 1, "now;": 1, "then": 1, "green\ntea": 1}
+    assert streamed(path, Reading("tweets-csv-2")) == [first, {"tea": 1}]
+
+
+@pytest.mark.parametrize("line_end", ["\r\n", "\r"])
+@pytest.mark.parametrize(
+    "codec", ["utf-8-sig", "utf-16", "utf-32", "utf-16-be", "cp1251", "cp932", "iso2022_jp"]
+)
+def test_batches_from_a_spreadsheet(tmp_path: Path, codec: str, line_end: str) -> None:
+    # Given a title and empty rows, and a letter whose second byte in cp932 is the separator
+    rows = ["Отчёт|", "id|Твит", "1|чай", '2|"л\nл"', "|", '3|л"', "|", "|", "|", ""]
+    path = tmp_path / "tweets.csv"
+    path.write_bytes(line_end.join(rows).encode(codec))
+    encoding = "" if codec in ("utf-8-sig", "utf-16", "utf-32") else codec
+    # Expect an empty row to count at the end of a batch, but not at the end of the file
+    batches = streamed(path, Reading("tweets-csv-4", "strict", encoding, "Твит"))
+    assert batches == [{"чай": 1, "л\nл": 1, "nan": 1}, {'л"': 1}]
+
+
+def test_records_that_cannot_be_decoded_separately_are_rejected(tmp_path: Path) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_bytes("text\n차\n차\n".encode("iso2022_kr"))
+    with pytest.raises(kernel.BadRecord, match=r"tweets\.csv.* iso2022_kr .* UTF-8"):
+        record_batches(str(path), 1, Reading("tweets-csv-4", encoding="iso2022_kr"))

@@ -18,6 +18,7 @@ from wc.counts import delta, kernel
 from wc.inputs.expand import expand
 from wc.inputs.split_reader import PIECE_BYTES, BadInput, InputChanged, SplitReader
 from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.reading import Reading
 from wc.verify.serial_count import count_file
 
 if sys.version_info >= (3, 14):
@@ -46,7 +47,7 @@ def test_splits_of_a_file_add_up(tmp_path, data, size):
     tally = kernel.new_tally()
     read = []
     for split in splits(whole_file(path), size):
-        pieces = SplitReader(split, splittable=True)
+        pieces = SplitReader(split, Reading())
         read.append(b"".join(pieces))
         assert data[pieces.start :].startswith(read[-1])
         tally.add(kernel.count([read[-1]], "whitespace", "replace"))
@@ -63,10 +64,10 @@ def test_pieces_are_small_and_the_file_is_closed(tmp_path):
         return sum(os.path.realpath(fd) == str(path) for fd in open_files.iterdir())
 
     for split in splits(whole_file(path), 800_000):
-        sizes = [len(piece) for piece in SplitReader(split, splittable=True)]
+        sizes = [len(piece) for piece in SplitReader(split, Reading())]
         assert set(sizes[:-1]) == {PIECE_BYTES}
         assert 0 < sizes[-1] <= PIECE_BYTES
-    pieces = SplitReader(whole_file(path), splittable=True)
+    pieces = SplitReader(whole_file(path), Reading())
     next(pieces)
     assert opened() == 1
     pieces.close()
@@ -76,20 +77,20 @@ def test_pieces_are_small_and_the_file_is_closed(tmp_path):
 def test_empty_file(tmp_path):
     path = tmp_path / "input"
     path.touch()
-    assert list(SplitReader(whole_file(path), splittable=True)) == []
+    assert list(SplitReader(whole_file(path), Reading())) == []
 
 
 def test_missing_file(tmp_path):
     gone = FileSplit(str(tmp_path / "gone"), 0, 1, 1, 1, "none")
     with pytest.raises(FileNotFoundError):
-        list(SplitReader(gone, splittable=True))
+        list(SplitReader(gone, Reading()))
 
 
 def test_bad_bytes_are_found_in_the_file(tmp_path):
     # Given a bad byte in the second split; Expect that start + offset leads to it.
     path = tmp_path / "input"
     path.write_bytes(b"ab " * 100 + b"\xff" + b" cd" * 100)
-    pieces = SplitReader(splits(whole_file(path), 200)[1], splittable=True)
+    pieces = SplitReader(splits(whole_file(path), 200)[1], Reading())
     with pytest.raises(kernel.BadEncoding) as caught:
         kernel.count(pieces, "whitespace")
     assert pieces.start + caught.value.offset == 300
@@ -108,7 +109,7 @@ def test_a_split_within_a_long_word_reads_only_its_own_bytes(tmp_path, monkeypat
         return pread(file, n, offset)
 
     monkeypatch.setattr(os, "pread", counted)
-    assert list(SplitReader(splits(whole_file(path), 1 << 20)[1], splittable=True)) == []
+    assert list(SplitReader(splits(whole_file(path), 1 << 20)[1], Reading())) == []
     assert most < 3 << 20
 
 
@@ -121,7 +122,7 @@ def test_a_file_changed_before_is_refused(tmp_path, compression, change):
     planned = replace(now, **{change: getattr(now, change) - 1})
     planned = replace(planned, length=planned.size)
     with pytest.raises(InputChanged) as caught:
-        list(SplitReader(planned, splittable=True))
+        list(SplitReader(planned, Reading()))
     for part in (str(path), str(getattr(planned, change)), str(getattr(now, change))):
         assert part in str(caught.value)
 
@@ -132,18 +133,17 @@ def test_a_file_changed_meanwhile_is_refused(tmp_path, compression):
     path = tmp_path / "input"
     content = os.urandom(2 * PIECE_BYTES) + b" "
     path.write_bytes(gzip.compress(content) if compression == "gzip" else content)
-    pieces = SplitReader(whole_file(path, compression), splittable=False)
+    pieces = SplitReader(whole_file(path, compression), Reading())
     next(pieces)
     os.utime(path, ns=(1, 1))
     with pytest.raises(InputChanged, match="mtime 1 ns"):
         list(pieces)
 
 
-@pytest.mark.parametrize("splittable", [True, False])
-def test_a_file_truncated_meanwhile_is_refused(tmp_path, splittable):
+def test_a_file_truncated_meanwhile_is_refused(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"word " * 100_000)
-    pieces = SplitReader(whole_file(path), splittable=splittable)
+    pieces = SplitReader(whole_file(path), Reading())
     next(pieces)
     os.truncate(path, 10)
     with pytest.raises(InputChanged, match="500000 bytes"):
@@ -154,7 +154,7 @@ def test_gzip_is_read_whole_members_and_all(tmp_path):
     path = tmp_path / "input"
     content = b"one two " * 50_000
     path.write_bytes(gzip.compress(content) + gzip.compress(b"three"))
-    pieces = list(SplitReader(whole_file(path, "gzip"), splittable=True))
+    pieces = list(SplitReader(whole_file(path, "gzip"), Reading()))
     assert b"".join(pieces) == content + b"three"
     assert max(map(len, pieces)) <= PIECE_BYTES
     assert delta.unpack(kernel.count(pieces, "whitespace")) == {
@@ -183,7 +183,7 @@ def test_damaged_gzip_is_named(tmp_path, harm):
     path = tmp_path / "input"
     path.write_bytes(harm(gzip.compress(b"some words to squeeze " * 10)))
     with pytest.raises(BadInput, match=str(path)):
-        list(SplitReader(whole_file(path, "gzip"), splittable=True))
+        list(SplitReader(whole_file(path, "gzip"), Reading()))
 
 
 COMPRESS = {
@@ -202,9 +202,9 @@ def test_every_compression_is_told_by_its_first_bytes(tmp_path, kind):
     path = tmp_path / "input.txt"
     for text in (content, b""):
         path.write_bytes(COMPRESS[kind](text) + COMPRESS[kind](b"last"))
-        [file] = expand(str(path), "whitespace")
+        [file] = expand(str(path), Reading())
         assert (file.compression, file.whole) == (kind, True)
-        pieces = SplitReader(whole_file(path, kind), splittable=True)
+        pieces = SplitReader(whole_file(path, kind), Reading())
         # Expect the counts of what is in them, by the serial count, too
         counts = Counter((text + b"last").decode().split())
         assert delta.unpack(kernel.count(pieces, "whitespace")) == counts
@@ -220,13 +220,13 @@ def test_streams_and_padding_are_read_to_the_end(tmp_path, kind, padding):
     first, second = (COMPRESS[kind](text) + padding for text in (b"one " * 99_999, b"two"))
     path.write_bytes(first + second)
     counts = {"one": 99_999, "two": 1}
-    read = SplitReader(whole_file(path, kind), splittable=True)
+    read = SplitReader(whole_file(path, kind), Reading())
     assert delta.unpack(kernel.count(read, "whitespace")) == counts
     assert count_file(str(path)) == counts
     for end in (damage(second, 3), b"more bytes than any header has, and no stream"):
         path.write_bytes(first + end)
         with pytest.raises(BadInput, match=rf"{kind} data starting at byte {len(first)} "):
-            list(SplitReader(whole_file(path, kind), splittable=True))
+            list(SplitReader(whole_file(path, kind), Reading()))
         with pytest.raises(ValueError, match=f"The {kind} file .*"):
             count_file(str(path))
 
@@ -234,8 +234,8 @@ def test_streams_and_padding_are_read_to_the_end(tmp_path, kind, padding):
 def test_zstd_may_begin_with_a_frame_to_skip(tmp_path):
     path = tmp_path / "input"
     path.write_bytes(b"\x50\x2a\x4d\x18\x03\0\0\0abc" + zstd.compress(b"one two"))
-    [file] = expand(str(path), "whitespace")
-    read = SplitReader(whole_file(path, file.compression), splittable=True)
+    [file] = expand(str(path), Reading())
+    read = SplitReader(whole_file(path, file.compression), Reading())
     assert b"".join(read) == b"one two"
     assert count_file(str(path)) == {"one": 1, "two": 1}
 
@@ -247,19 +247,19 @@ def test_what_is_damaged_is_named(tmp_path, kind):
     for harm in (good[:-1], good[: len(good) // 2], damage(good, len(good) // 2)):
         path.write_bytes(harm)
         with pytest.raises(BadInput, match=f"{kind} data.* corrupt or truncated"):
-            list(SplitReader(whole_file(path, kind), splittable=True))
+            list(SplitReader(whole_file(path, kind), Reading()))
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 7, 100])
 def test_a_byte_order_mark_is_no_part_of_the_first_word(tmp_path, size):
     path = tmp_path / "input"
     path.write_bytes("\ufeffThe éarth \ufeff and the".encode())
-    [file] = expand(str(path), "whitespace")
+    [file] = expand(str(path), Reading())
     assert (file.compression, file.whole) == ("mark", False)
     read = b"".join(
         piece
         for split in splits(whole_file(path, "mark"), size)
-        for piece in SplitReader(split, splittable=True)
+        for piece in SplitReader(split, Reading())
     )
     assert read == "The éarth \ufeff and the".encode()
     assert count_file(str(path), marked=True) == Counter(read.decode().split())
@@ -267,8 +267,10 @@ def test_a_byte_order_mark_is_no_part_of_the_first_word(tmp_path, size):
     assert "\ufeffThe" in count_file(str(path))
 
 
-@pytest.mark.parametrize(("compression", "splittable"), [("gzip", True), ("none", False)])
-def test_a_part_of_what_must_be_read_whole_is_refused(tmp_path, compression, splittable):
+@pytest.mark.parametrize(
+    ("compression", "tokenizer"), [("gzip", "letters"), ("none", "tweets-csv")]
+)
+def test_a_part_of_what_must_be_read_whole_is_refused(tmp_path, compression, tokenizer):
     part = FileSplit("f", 5, 5, 10, 0, compression)
     with pytest.raises(ValueError, match=r"must be read whole.* bytes 5 to 10"):
-        SplitReader(part, splittable)
+        next(SplitReader(part, Reading(tokenizer)))

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from wc.inputs.expand import InputError, expand
+from wc.jobs.reading import Reading
 
 ROWS = "1,green tea,en\n2,tea,en\n"
 
@@ -15,10 +16,10 @@ ROWS = "1,green tea,en\n2,tea,en\n"
     ("text", "reason"),
     [
         ("", "cannot be read as tweets.* no header"),
-        ("Our tweets\n\nid,text,lang\n" + ROWS, "Line 1 has no column .*'text', but line 3 "),
+        ("Our tweets\n\nid,text,lang\n" + ROWS, "Line 1 .* has no column .*'text'"),
         (
             "id,body,lang\n" + ROWS,
-            r"Line 1 \('id,body,lang'\).* Rename",
+            r"Line 1 \('id,body,lang'\).* --column",
         ),
         ("Text,,\nid,text,lang\n" + ROWS, "two header.*'Text'.*'text'.* Delete"),
         ("id,text\n" + ROWS, "line 2.* 3 fields.* header has 2"),
@@ -34,11 +35,18 @@ def test_no_table_of_tweets(tmp_path: Path, text: str, reason: str) -> None:
     path = tmp_path / "tweets.csv"
     path.write_text(text, newline="")
     with pytest.raises(InputError, match=f"{path} .*{reason}"):
-        expand(str(path), "tweets-csv")
+        expand(str(path), Reading("tweets-csv-3"))
 
 
 def test_a_table_of_tweets(tmp_path: Path) -> None:
     """Given CRLF and a line of commas within a tweet. Expect no objection."""
     path = tmp_path / "tweets.csv"
     path.write_text('id,text\n1,"green\r\ntea"\n2,"\n,,\n"\n', newline="")
-    assert [file.path for file in expand(str(path), "tweets-csv")] == [str(path)]
+    assert [file.path for file in expand(str(path), Reading("tweets-csv-3"))] == [str(path)]
+
+
+def test_new_jobs_accept_title_rows_and_empty_rows(tmp_path: Path) -> None:
+    path = tmp_path / "tweets.csv"
+    path.write_text("Our tweets\n\nid,body,lang\n" + ROWS + ",,\n")
+    [file] = expand(str(path), Reading("tweets-csv-4", column="body"))
+    assert not file.whole

@@ -1,9 +1,11 @@
 """The reference agrees with the definitions, with pandas, and with what it is to check."""
 
 import ast
+import bz2
 import csv
 import gzip
 import io
+import lzma
 import re
 from collections import Counter
 from contextlib import suppress
@@ -16,18 +18,20 @@ from hypothesis import strategies as st
 from tests.wc.support import csv_truth
 from tests.wc.support import strategies as given_
 from wc.counts import delta, kernel
-from wc.verify import serial_count
+from wc.verify import csv_dialect, file_text, serial_count
 from wc.verify import tweets as tweets_recount
 
 on_disk = settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 def test_it_shares_no_code_with_what_it_checks():
-    for module in (serial_count, tweets_recount):
+    for module in (serial_count, tweets_recount, csv_dialect, file_text):
         tree = ast.parse(Path(module.__file__).read_text())
         found = [node for node in ast.walk(tree) if isinstance(node, ast.Import | ast.ImportFrom)]
-        allowed = {"from wc.verify import tweets", "from wc.text.unicode_14 import later_character"}
-        imported = {ast.unparse(node) for node in found} - allowed
+        allowed = (
+            r"from wc\.(verify import tweets$|verify\.(csv_dialect|file_text) |text\.unicode_14 )"
+        )
+        imported = {line for line in map(ast.unparse, found) if not re.match(allowed, line)}
         assert imported
         assert "wc" not in " ".join(imported)
 
@@ -168,3 +172,27 @@ def test_files_together_with_progress(tmp_path):
     assert told == sorted(told)
     assert len(told) > 2
     assert told[-1] == plain.stat().st_size + zipped.stat().st_size
+
+
+@pytest.mark.parametrize("pack", [bytes, gzip.compress])
+@pytest.mark.parametrize("codec", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be", ""])
+def test_a_byte_order_mark_takes_precedence_over_the_encoding(tmp_path, codec, pack):
+    path = tmp_path / "input"
+    path.write_bytes(pack("\ufeff€ é €".encode(codec) if codec else "€ é €".encode("cp1252")))
+    whole = file_text.Part(str(path), bool(codec) and pack is bytes, encoding="cp1252")
+    parts = serial_count.cut(whole, "whitespace-3", 1)
+    assert serial_count.count_parts(parts, "whitespace-3", "strict") == {"€": 2, "é": 1}
+
+
+def test_zstd_with_a_long_window(tmp_path):
+    # Given a frame that declares a 2 GiB window, as `zstd --long=31` does, with one raw block
+    path = tmp_path / "input"
+    path.write_bytes(b"\x28\xb5\x2f\xfd\x00\xa8\x29\x00\x00a b a")
+    assert serial_count.count_file(str(path)) == {"a": 2, "b": 1}
+
+
+@pytest.mark.parametrize("module", [bz2, lzma, file_text.zstd])
+def test_highly_compressed_streams(tmp_path, module):
+    path = tmp_path / "input"
+    path.write_bytes(module.compress(b"a " * 2 * file_text.CHUNK) * 2)
+    assert serial_count.count_file(str(path)) == {"a": 4 * file_text.CHUNK}

@@ -1,0 +1,121 @@
+"""Decompress and decode input files for `verify`, without using the workers' readers."""
+
+import bz2
+import codecs
+import lzma
+import re
+import sys
+import zlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
+from itertools import chain
+from typing import Any, NamedTuple
+
+if sys.version_info >= (3, 14):
+    from compression import zstd
+else:
+    from backports import zstd
+
+CHUNK = 1 << 16  # read size, in bytes or characters
+_WINDOW = zstd.DecompressionParameter.window_log_max  # `zstd --long` exceeds the default
+DECOMPRESSORS: dict[str, Callable[[], Any]] = {
+    "gzip": partial(zlib.decompressobj, 31),  # 31 selects the gzip container format
+    "bzip2": bz2.BZ2Decompressor,
+    "xz": lzma.LZMADecompressor,
+    "zstd": partial(zstd.ZstdDecompressor, options={_WINDOW: _WINDOW.bounds()[1]}),
+}
+DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
+
+
+class Part(NamedTuple):
+    """All or part of a file, and how to read it.
+
+    `marked` is True if there is a byte order mark to skip. Files without one are in `encoding`,
+    which defaults to UTF-8. `column` applies only to CSV files.
+    """
+
+    path: str
+    marked: bool = False
+    start: int = 0
+    end: int | None = None
+    encoding: str = ""
+    column: str = "text"
+
+
+def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
+    """Return a reader for the text of all or part of a file, decompressing it if necessary."""
+    kind = "" if part.start else compression(disk)
+    disk.seek(part.start)
+    chunks = _streams(disk, kind) if kind else _until(disk, part.end or sys.maxsize)
+    first = b""
+    while len(first) < len(codecs.BOM_UTF32) and (chunk := next(chunks, None)) is not None:
+        first += chunk
+    codec = codec_of(first if part.marked or kind else b"", part.encoding)
+    if part.marked and codec == "utf-8":
+        first = first.removeprefix(codecs.BOM_UTF8)
+    content = BufferedReader(_Chunks(chain([first], chunks)))
+    return TextIOWrapper(content, codec, errors, newline="\n")
+
+
+def codec_of(first: bytes, encoding: str) -> str:
+    """Choose the codec for a file that starts with `first`. A byte order mark takes precedence."""
+    if first.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
+        return "utf-32"
+    if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return "utf-16"
+    return "utf-8" if first.startswith(codecs.BOM_UTF8) else encoding or "utf-8"
+
+
+def compression(disk: BufferedReader) -> str:
+    """Return the name of a file's compression format, or "" if it is not compressed."""
+    start = disk.peek(10)
+    if start.startswith(b"\x1f\x8b"):
+        return "gzip"
+    if start.startswith(b"\xfd7zXZ\x00"):
+        return "xz"
+    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable frame
+        return "zstd"
+    return "bzip2" if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start) else ""
+
+
+def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
+    while data := disk.read(min(CHUNK, end - disk.tell())):
+        yield data
+
+
+def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
+    """Decompress a file that may contain several concatenated streams, skipping any padding."""
+    while data := disk.read(CHUNK):
+        while data := data.lstrip(b"\0\t\n\r\x1a "):
+            stream = DECOMPRESSORS[kind]()
+            while not stream.eof:
+                try:
+                    if kind == "gzip":
+                        yield stream.decompress(data)
+                    else:  # one chunk can expand to gigabytes
+                        yield stream.decompress(data, CHUNK)
+                        while not (stream.eof or stream.needs_input):
+                            yield stream.decompress(b"", CHUNK)
+                except DAMAGED as error:
+                    raise ValueError(f"The {kind} file cannot be decompressed: {error}") from None
+                data = stream.unused_data if stream.eof else disk.read(CHUNK)
+                if not data and not stream.eof:
+                    raise ValueError(f"The {kind} file is truncated.")
+
+
+class _Chunks(RawIOBase):
+    """A file-like wrapper around an iterator of byte chunks."""
+
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._chunks, self._chunk = chunks, BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not (size := self._chunk.readinto(buffer)):
+            if (chunk := next(self._chunks, None)) is None:
+                return 0
+            self._chunk = BytesIO(chunk)
+        return size
