@@ -4,6 +4,7 @@
 
 #include "deltas/fold.h"
 #include "deltas/pack.h"
+#include "ranking.h"
 #include "scan/text.h"
 #include "oracle.h"
 
@@ -68,14 +69,18 @@ check_top(const Table *table, const Answer *answer, size_t most)
         memcpy(words, answer->words, answer->used * sizeof(Counted));
         qsort(words, answer->used, sizeof(Counted), by_count);
     }
+    Ranked *ranking = exactly(answer->used * sizeof(Ranked));
+    rank_words(table, ranking, most);
     size_t many;
     Row *rows = top_rows(table, most, &many);
     EXPECT(rows && many >= most);
     for (size_t i = 0; i < most; i++) {
         const Entry *entry = rows[many - 1 - i].entry;
+        EXPECT(entry == &table->entries[ranking[i].slot]);
         Counted found = {word_of(table, entry), length_of(entry), entry->count};
         EXPECT(by_count(&found, &words[i]) == 0);
     }
+    free(ranking);
     free(rows);
     free(words);
 }

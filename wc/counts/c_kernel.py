@@ -6,23 +6,26 @@ in C depends on the tokenizer:
 - whitespace: C finds the words.
 - letters: C finds runs of letters and non-ASCII characters, and Python splits each distinct
   non-ASCII run into words.
-- tweets-csv: Python finds the words.
+- tweets-csv: C parses the records and finds the words. Python parses the header, and any record
+  that may be invalid.
 
 With errors="replace", the text is decoded in Python first.
 """
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 
+from wc.core.word_groups import Group
 from wc.counts import _kernel
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
-from wc.text.csv_header import COLUMN
+from wc.text.csv_header import COLUMN, Header
 from wc.text.tokenizers import tokenizer, words
-from wc.text.tweets_csv import Part
-from wc.text.utf8_stream import BadEncoding, decode_stream
+from wc.text.tweets_csv import ColumnReader, Part
+from wc.text.utf8_stream import BadEncoding, decode_stream, valid_stream
 from wc.text.word_limit import LONGEST_WORD, WordTooLong, is_too_long
 
 KERNEL = "c"
@@ -51,13 +54,17 @@ def count(
     part: Part | None = None,
 ) -> bytes:
     """See wc.counts.kernel.Kernel."""
-    tokenizer(tokenizer_name)
+    kind = tokenizer(tokenizer_name)
     try:
         table = _spare.pop()
     except IndexError:
         table = _table()
-    in_c = _IN_C.get(tokenizer_name.partition("-")[0])
-    if in_c:
+    if kind.is_csv:
+        reader = ColumnReader(kind.rules, column, part, partial(_count_column, table))
+        for values in reader.read(valid_stream(pieces, errors, _kernel.valid_length)):
+            for value in values:
+                table.count(value.decode().split(" "))
+    elif in_c := _IN_C.get(tokenizer_name.partition("-")[0]):
         if errors != "strict":
             pieces = (text.encode() for text in decode_stream(pieces, errors))
         try:
@@ -67,9 +74,9 @@ def count(
         except _kernel.LongWord:
             raise WordTooLong from None
     else:
-        for found in words(pieces, tokenizer_name, errors, column, part):
+        for found in words(pieces, tokenizer_name, errors):
             table.count(found)
-    composes = tokenizer_name.startswith("whitespace-")
+    composes = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
     packed = _pack_composed(table, tokenizer_name) if composes else table.pack()
     table.clear()
     if not _spare:
@@ -90,6 +97,12 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
     for word, times in counts.items():
         table.count(changed[word], times)
     return table.pack()
+
+
+def _count_column(table: _kernel.Table, data: bytes, header: Header) -> tuple[int, int, int]:
+    layout = header.layout
+    dialect = layout.separator, layout.newline, layout.line_end == "\r\n", layout.padded
+    return table.count_column(data, dialect, header.column, len(header.names))
 
 
 def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None:
@@ -171,6 +184,14 @@ class Tally:
 
     def top(self, k: int) -> list[tuple[str, int]]:
         return self._table.top(k)
+
+    def groups(self, k: int) -> Iterator[Group]:
+        start, end = 0, min(k or len(self), len(self))
+        ranking = self._table.rank(end)
+        while start < end:
+            times, words = self._table.group(ranking, start, end)
+            start += len(words)
+            yield times, words
 
     def first(self, k: int) -> "Tally":
         tally = Tally()

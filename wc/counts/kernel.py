@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from wc.core.word_groups import Group
 from wc.counts import python_kernel
 from wc.counts.delta import DeltaError
 from wc.text.csv_header import COLUMN, BadRecord
@@ -51,6 +52,12 @@ class Tally(Protocol):
 
         Like ZREVRANGE, this sorts in descending order by count and then by UTF-8 bytes. Raises
         ValueError if k is negative.
+        """
+
+    def groups(self, k: int, /) -> Iterable[Group]:
+        """Yield the same words as `top`, in small groups that share a count.
+
+        Use this for long lists. Do not modify or pack the tally while iterating.
         """
 
     def first(self, k: int, /) -> "Tally":

@@ -10,13 +10,14 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice, repeat
 from operator import add
 
+from wc.core.word_groups import Group, grouped
 from wc.counts import delta
 from wc.counts.composed import changed_words
 from wc.text import tokenizers
 from wc.text.csv_header import COLUMN
 from wc.text.tokenizers import Whitespace
-from wc.text.tweets_csv import Part
-from wc.text.utf8_stream import encoded_stream
+from wc.text.tweets_csv import ColumnReader, Part
+from wc.text.utf8_stream import encoded_stream, valid_stream
 
 KERNEL = "python"
 
@@ -29,19 +30,22 @@ def count(
     part: Part | None = None,
 ) -> bytes:
     """See wc.counts.kernel.Kernel."""
-    if tokenizers.tokenizer(tokenizer_name).name.startswith("whitespace"):
-        separated = _count_whitespace(pieces, errors)
-        if tokenizer_name != "whitespace":
-            text = b"\n".join(separated).decode()
-            for word, parts in changed_words(text, tokenizer_name).items():
-                number = separated.pop(word.encode())
-                for composed in parts:
-                    separated[composed.encode()] += number
-        return delta.pack_encoded(list(separated), list(separated.values()))
-    counts: Counter[str] = Counter()
-    for words in tokenizers.words(pieces, tokenizer_name, errors, column, part):
-        counts.update(words)
-    return delta.pack(counts)
+    kind = tokenizers.tokenizer(tokenizer_name)
+    if kind.is_csv:
+        counts: Counter[bytes] = Counter()
+        for values in ColumnReader(kind.rules, column, part).read(valid_stream(pieces, errors)):
+            counts.update(b" ".join(values).split(b" ") if values else ())
+    elif tokenizer_name.startswith("whitespace"):
+        counts = _count_whitespace(pieces, errors)
+    else:
+        words = tokenizers.words(pieces, tokenizer_name, errors)
+        return delta.pack(Counter(chain.from_iterable(words)))
+    if kind.rules > 1:
+        for word, replacements in changed_words(b" ".join(counts).decode(), tokenizer_name).items():
+            number = counts.pop(word.encode())
+            for replacement in replacements:
+                counts[replacement.encode()] += number
+    return delta.pack_encoded(list(counts), list(counts.values()))
 
 
 def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
@@ -106,6 +110,9 @@ class Tally:
 
     def top(self, k: int) -> list[tuple[str, int]]:
         return [(word.decode(), number) for number, word in self._ranking(k)]
+
+    def groups(self, k: int) -> Iterator[Group]:
+        return grouped((word.decode(), number) for number, word in self._ranking(k))
 
     def _ranking(self, k: int) -> list[tuple[int, bytes]]:
         if k < 0:

@@ -22,7 +22,7 @@ Unlike pandas:
 """
 
 import codecs
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from wc.text import csv_header, csv_titles
@@ -30,6 +30,7 @@ from wc.text.csv_buffer import LONGEST_RECORD, Buffer
 from wc.text.csv_empty_rows import EmptyRows
 from wc.text.csv_header import COLUMN, BadRecord, Header
 from wc.text.csv_records import FastPath, Records, bad_record
+from wc.text.utf8_stream import BadEncoding
 
 __all__ = ["LONGEST_RECORD", "ColumnReader", "Part", "Tweets", "read_header"]
 
@@ -63,6 +64,15 @@ class ColumnReader:
         self.header: Header | None = None
         if part:
             self._begin(part, line=1)
+
+    def read(self, pieces: Iterable[bytes]) -> Iterator[list[bytes]]:
+        """Consume a whole stream, and yield the values after each chunk."""
+        try:
+            yield from map(self.feed, pieces)
+        except BadEncoding:
+            self.flush()  # an earlier record may be invalid too
+            raise
+        yield self.finish()
 
     def feed(self, piece: bytes) -> list[bytes]:
         values = []

@@ -6,10 +6,12 @@ U+FFFD, so the result does not depend on the chunk boundaries.
 """
 
 import codecs
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import tee
 
 ERRORS = ("strict", "replace")
+#: The maximum length of a character in bytes.
+LONGEST_CHARACTER = 4
 
 
 class BadEncoding(ValueError):
@@ -51,3 +53,32 @@ def encoded_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[
     pieces, checked = tee(pieces)
     # The lengths differ because the decoder yields one extra item after the last chunk.
     return (piece for _, piece in zip(decode_stream(checked), pieces, strict=False))
+
+
+def valid_length(data: bytes) -> int:
+    """Return the length of the longest prefix of ``data`` that is valid UTF-8."""
+    try:
+        return codecs.utf_8_decode(data)[1]
+    except UnicodeDecodeError as error:
+        return error.start
+
+
+def valid_stream(
+    pieces: Iterable[bytes], errors: str, measure: Callable[[bytes], int] = valid_length
+) -> Iterator[bytes]:
+    """Like `encoded_stream`, but yield every byte before an invalid one, and whole characters only.
+
+    ``measure`` can be a faster implementation of `valid_length`.
+    """
+    offset, rest = 0, b""
+    for piece in pieces if errors == "strict" else encoded_stream(pieces, errors):
+        data = rest + piece
+        size = measure(data)
+        yield data[:size]
+        offset, rest = offset + size, data[size:]
+        if len(rest) >= LONGEST_CHARACTER:
+            break
+    try:
+        rest.decode()
+    except UnicodeDecodeError as error:
+        raise BadEncoding(offset, error.reason) from None

@@ -1,7 +1,7 @@
 /* The C extension that counts words and sums deltas. See wc/counts/kernel.py for the kernel interface.
  *
- * A Table maps words to counts (table/table.h). Its input can be text (scan/text.h), a list of words, or
- * deltas (deltas_type.h).
+ * A Table maps words to counts (table/table.h). Its input can be text (scan/text.h), CSV records
+ * (csv_type.h), a list of words, or deltas (deltas_type.h).
  *
  * The GIL is released while scanning text, validating and adding deltas, and sorting words. A Table is
  * not thread-safe. If two threads use it at once, the second one gets an error.
@@ -182,7 +182,9 @@ Table_count(TableObject *self, PyObject *args)
     return Py_NewRef(Py_None);
 }
 
+#include "csv_type.h"
 #include "deltas_type.h"
+#include "ranking_type.h"
 
 static PyObject *
 pair_of(const Table *table, const Entry *entry)
@@ -327,6 +329,9 @@ static PyMethodDef Table_methods[] = {
      "finish([wide]): Count the last word of the text. Raises the same exceptions as feed()."},
     {"count", (PyCFunction)Table_count, METH_VARARGS,
      "count(words, times=1): Add `times` to the count of each word in a list."},
+    {"count_column", (PyCFunction)Table_count_column, METH_VARARGS,
+     "count_column(data, (separator, newline, crlf, padded), column, width): Count the words in the valid CSV "
+     "records at the start of `data`. Returns the number of bytes, records and lines consumed."},
     {"add", (PyCFunction)Table_add, METH_VARARGS,
      "Add one or more deltas. Passing them in a single call is faster. Raises BadDelta."},
     {"subtract", (PyCFunction)Table_subtract, METH_O,
@@ -334,9 +339,12 @@ static PyMethodDef Table_methods[] = {
     {"pack", (PyCFunction)Table_pack, METH_NOARGS, "Return all counts as one delta."},
     {"pack_with_unusual", (PyCFunction)Table_pack_with_unusual, METH_NOARGS,
      "Return the result of pack() and the words that may need NFC normalization or contain a byte order "
-     "mark, one per line."},
+     "mark, each followed by a space."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
     {"top", (PyCFunction)Table_top, METH_O, "Return the k most frequent words, or all words if k is 0."},
+    {"rank", (PyCFunction)Table_rank, METH_O, "Sort the k most frequent words, and return a ranking for group()."},
+    {"group", (PyCFunction)Table_group, METH_VARARGS,
+     "group(ranking, start, end): Return the count at position `start`, and the next words with that count."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
      "rows(first, most): Return the next cursor (0 when done) and up to `most` (word, count) pairs."},
     {"part", (PyCFunction)Table_part, METH_VARARGS,
@@ -369,11 +377,17 @@ static PyType_Spec Table_spec = {
     .slots = Table_slots,
 };
 
+static PyMethodDef kernel_functions[] = {
+    {"valid_length", valid_length, METH_O, "Return the length of the longest prefix that is valid UTF-8."},
+    {NULL, NULL, 0, NULL},
+};
+
 static struct PyModuleDef kernel_module = {
     PyModuleDef_HEAD_INIT,
     .m_name = "wc.counts._kernel",
     .m_doc = "The C implementation of word counting. Import wc.counts.kernel instead of this module.",
     .m_size = -1,
+    .m_methods = kernel_functions,
 };
 
 PyMODINIT_FUNC

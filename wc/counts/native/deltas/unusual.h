@@ -19,7 +19,7 @@ may_change(const uint8_t *at)
     case 0xCE:
         return next == 0x87;
     case 0xE2:
-        return next == 0x83 || next == 0x84 || next == 0x8C || next >= 0xAB;
+        return (next == 0x80 && at[2] <= 0x81) || next == 0x83 || next == 0x84 || next == 0x8C || next >= 0xAB;
     case 0xE3: /* marks on Chinese and Japanese characters */
         return (next == 0x80 && at[2] >= 0xAA && at[2] <= 0xAF) || (next == 0x82 && (at[2] == 0x99 || at[2] == 0x9A));
     case 0xEA:
@@ -44,7 +44,7 @@ next_unusual(const uint8_t *at, const uint8_t *end)
     return end;
 }
 
-/* Append the words that need reprocessing to `out`, each followed by a newline. */
+/* Append the words that need reprocessing to `out`, each followed by a space. */
 static inline int
 write_unusual(const Delta *delta, uint8_t **out, size_t *room, size_t *size)
 {
@@ -56,7 +56,7 @@ write_unusual(const Delta *delta, uint8_t **out, size_t *room, size_t *size)
         if (reserve(out, room, *size + length + 1, 4096))
             return NO_MEMORY;
         memcpy(*out + *size, word, length);
-        (*out)[*size + length] = '\n';
+        (*out)[*size + length] = ' ';
         *size += length + 1;
         word += length;
     }
