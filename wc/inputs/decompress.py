@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import Any, BinaryIO, Protocol
 
 from wc.core.messages import sentence
+from wc.inputs.window_guard import NotEnoughMemory, WindowGuard
 from wc.jobs.manifests.splits import Compression
 
 if sys.version_info >= (3, 14):
@@ -30,6 +31,9 @@ READ_BYTES = 64 * 1024
 BUFFER_BYTES = 64 * 1024
 #: Bytes that are allowed between streams and after the last stream.
 PADDING = b"\0\t\n\r\x1a "
+#: By default, zstd rejects windows above 128 MiB, such as those of `zstd --long=31`.
+WINDOW_LIMIT = zstd.DecompressionParameter.window_log_max
+ZSTD_OPTIONS: dict[int, int] = {WINDOW_LIMIT: WINDOW_LIMIT.bounds()[1]}
 
 
 class Damaged(ValueError):
@@ -76,15 +80,16 @@ class _Gzip:
 DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
     "gzip": _Gzip,
     "bzip2": bz2.BZ2Decompressor,
-    "xz": lambda: lzma.LZMADecompressor(lzma.FORMAT_XZ),
-    "zstd": zstd.ZstdDecompressor,
+    "xz": lambda: WindowGuard(lzma.LZMADecompressor(lzma.FORMAT_XZ)),
+    "zstd": lambda: WindowGuard(zstd.ZstdDecompressor(options=ZSTD_OPTIONS)),
 }
 
 
 class _Content(io.RawIOBase):
     """Reads a file made up of one or more compressed streams.
 
-    Raises Damaged if the data is corrupt or truncated, or OSError if the file cannot be read.
+    Raises Damaged if the data is corrupt or truncated, or OSError if the file cannot be read or
+    there is not enough memory.
     """
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
@@ -106,6 +111,8 @@ class _Content(io.RawIOBase):
                 ended = not data
             try:
                 piece = self._stream.decompress(data, len(buffer))
+            except NotEnoughMemory:
+                raise
             except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
                 raise self._damaged(str(error)) from error
             if piece:

@@ -1,8 +1,7 @@
 """Add each new file in a watched directory to a stream as soon as the file is complete.
 
-A file is complete when it is closed, or when it is renamed or linked into place. Closed files are
-picked up after a short delay in case the writer renames them. Hidden files, temporary files and
-files older than the stream are ignored. A file that is rewritten, renamed or compressed (as in log
+wc/stream/pending_files.py decides when a file is complete. Hidden files, temporary files and files
+older than the stream are ignored. A file that is rewritten, renamed or compressed (as in log
 rotation) replaces its previous version.
 
 Each arrival is recorded on disk before it is sent. After a restart, this lets the driver skip files
@@ -14,21 +13,10 @@ separately (wc/stream/left_out.py).
 from __future__ import annotations
 
 import os
-import threading
 import time
 from contextlib import suppress
 from pathlib import Path
 
-from watchdog.events import (
-    EventsLostEvent,
-    FileAttribEvent,
-    FileClosedEvent,
-    FileCreatedEvent,
-    FileModifiedEvent,
-    FileMovedEvent,
-    FileSystemEvent,
-    FileSystemEventHandler,
-)
 from watchdog.observers.inotify import InotifyObserver
 
 from wc.core.files import json_lines
@@ -37,37 +25,34 @@ from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError, failure_reason, inspect
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.stream.left_out import LeftOut, is_temporary
+from wc.jobs.reading import Reading
+from wc.stream.left_out import LeftOut
+from wc.stream.pending_files import LINK_SECONDS, QUIET_SECONDS, PendingFiles
 from wc.stream.watched_folder import cannot_watch, watch
 
 #: Files in the job directory that log arrivals and the splits of renamed files.
 NAME, RENAMED = "arrivals.jsonl", "renamed.jsonl"
-#: How long to wait for a rename after a file is closed, and how long a file that arrived unobserved
-#: must stay unchanged.
-RENAME_SECONDS, QUIET_SECONDS = 0.05, 5.0
 #: How often to check for arrivals, and how often to check that the watch is still active.
 POLL_SECONDS, RETRY_SECONDS = 0.01, 1.0
 
 
-class Arrivals(FileSystemEventHandler):
+class Arrivals:
     """Watches ``folder`` for files that arrive after the Unix time ``since``.
 
     ``job`` is the job directory. If ``folder`` cannot be watched, ``trouble`` holds the reason.
     """
 
-    def __init__(self, folder: str, since: float, job: Path) -> None:
+    def __init__(
+        self, folder: str, since: float, job: Path, reading: Reading | None = None
+    ) -> None:
         self._folder, self._since, self._job = folder, since, job
+        # Invalid bytes are left for the workers to report.
+        self._reading = (reading or Reading())._replace(errors="replace")
         self._left_out = LeftOut(job)
-        # The monotonic time at which each complete file can be picked up, and the previous path of
-        # each renamed file.
-        self._ready: dict[str, float] = {}
-        self._renamed: dict[str, str] = {}
-        self._unfinished: set[str] = set()  # files that are still open for writing
-        self._unwatched: set[str] = set()  # files that arrived while the watch was down
-        self._lock = threading.Lock()
+        self.pending = PendingFiles(folder, self._left_out)
         self._observer: InotifyObserver | None = None
         self._watched: tuple[int, int] | None = None  # the watched directory's device and inode
-        self._has_lost_events, self._has_record = False, True
+        self._has_record = True
         self._check_at = 0.0  # monotonic seconds
         self.trouble = ""
         #: The manifest includes every file that arrived before this Unix time.
@@ -103,10 +88,10 @@ class Arrivals(FileSystemEventHandler):
             info = os.stat(self._folder)
             if not self._is_watching() or self._watched != (info.st_dev, info.st_ino):
                 self.end()
-                self._observer = watch(self._folder, self)
-                self._watched, self._has_lost_events = (info.st_dev, info.st_ino), True
-            if self._has_lost_events:
-                self._has_lost_events = False
+                self._observer = watch(self._folder, self.pending)
+                self._watched, self.pending.has_lost_events = (info.st_dev, info.st_ino), True
+            if self.pending.has_lost_events:
+                self.pending.has_lost_events = False
                 self._add_earlier(manifest)
             self.trouble = ""
         except InputError as error:
@@ -124,51 +109,26 @@ class Arrivals(FileSystemEventHandler):
             for entry in entries:
                 # For a symlink, use the age of the link rather than its target.
                 changed = entry.stat(follow_symlinks=False).st_ctime
-                if changed <= self._since or not entry.is_file():
+                if changed <= self._since or os.path.isdir(entry):
                     continue
-                info, seq = entry.stat(), manifest.latest(entry.path)
-                known = manifest.inputs[seq - 1] if seq else None
-                if not known or (known.size, known.mtime_ns) != (info.st_size, info.st_mtime_ns):
-                    self._add(entry.path, 0.0)
-                    self._unwatched.add(entry.path)
+                if not manifest.latest(entry.path) or _has_changed(entry.path, manifest):
+                    self.pending.add_unobserved(entry.path)
+                else:
+                    self.pending.remember(entry.path)
+
+    def _add_changed(self, manifest: StreamManifest) -> None:
+        """Scan for inputs that were modified through a link elsewhere, which causes no event."""
+        noticed = self.pending.unfinished | self.pending.ready.keys()
+        with suppress(OSError), os.scandir(self._folder) as entries:
+            for entry in entries:
+                if entry.path not in noticed and _has_changed(entry.path, manifest):
+                    self.pending.add_unobserved(entry.path)
 
     def end(self) -> None:
         if self._observer is not None:
             self._observer.stop()
             self._observer.join()
             self._observer = None
-
-    def on_any_event(self, event: FileSystemEvent) -> None:
-        path, target = os.fsdecode(event.src_path), os.fsdecode(event.dest_path)
-        if isinstance(event, EventsLostEvent):
-            self._has_lost_events = True
-        elif isinstance(event, FileClosedEvent) or (
-            isinstance(event, FileAttribEvent) and path in self._left_out
-        ):
-            self._add(path, RENAME_SECONDS)
-        elif isinstance(event, FileCreatedEvent) and _is_link(path):  # links get no close event
-            self._add(path, 0.0)
-        elif isinstance(event, FileCreatedEvent | FileModifiedEvent):
-            if self._is_input(path):
-                self._unfinished.add(path)
-        elif isinstance(event, FileMovedEvent) and target:
-            self._unfinished.discard(path)
-            with self._lock:
-                self._ready.pop(path, None)
-                if self._is_input(path):
-                    self._renamed[target] = self._renamed.pop(path, path)
-            self._add(target, 0.0)
-
-    def _is_input(self, path: str) -> bool:
-        folder, name = os.path.split(path)
-        return folder == self._folder and not is_temporary(name)
-
-    def _add(self, path: str, delay: float) -> None:
-        if self._is_input(path):
-            self._unfinished.discard(path)
-            self._unwatched.discard(path)
-            with self._lock:
-                self._ready[path] = time.monotonic() + delay
 
     def take(self, manifest: StreamManifest) -> bool:
         """Add new arrivals to the manifest, and return True if there were any.
@@ -181,19 +141,11 @@ class Arrivals(FileSystemEventHandler):
         return self._take(manifest)
 
     def _take(self, manifest: StreamManifest) -> bool:
-        began, now = time.time(), time.monotonic()
-        with self._lock:
-            paths = sorted(path for path, ready_at in self._ready.items() if ready_at <= now)
-            paths = [path for path in paths if not self._may_grow(path)]
-            for path in paths:
-                del self._ready[path]
-            earlier = {path: self._renamed.pop(path, "") for path in paths}
+        began, earlier = time.time(), self.pending.pop_complete()
         try:
             has_arrived = self._record(manifest, earlier)
         except OSError:
-            with self._lock:
-                self._ready = dict.fromkeys(paths, now) | self._ready
-                self._renamed = {new: old for new, old in earlier.items() if old} | self._renamed
+            self.pending.put_back(earlier)
             raise
         self.complete_until = began
         return has_arrived
@@ -229,11 +181,14 @@ class Arrivals(FileSystemEventHandler):
         Files that are still being written are recorded as skipped.
         """
         self.end()
-        deadline = time.monotonic() + QUIET_SECONDS + RENAME_SECONDS
-        while self._ready and time.monotonic() < deadline:
+        if self._has_record:
+            self._add_changed(manifest)
+        deadline = time.monotonic() + QUIET_SECONDS + LINK_SECONDS
+        while self.pending.ready and time.monotonic() < deadline:
             self._take(manifest)
             time.sleep(POLL_SECONDS)
-        for path in filter(os.path.exists, sorted(self._unfinished | self._ready.keys())):
+        remaining = self.pending.unfinished | self.pending.ready.keys()
+        for path in filter(os.path.exists, sorted(remaining)):
             self._left_out.note(
                 path,
                 f"{printable(path)} was still being written when the stream ended. Once it is "
@@ -242,17 +197,6 @@ class Arrivals(FileSystemEventHandler):
         if self.trouble:
             self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
 
-    def _may_grow(self, path: str) -> bool:
-        """Return True if another process may still be writing to the file.
-
-        This only applies to files that arrived while the directory was not being watched.
-        """
-        if path not in self._unwatched:
-            return False
-        with suppress(FileNotFoundError):
-            return time.time() - os.stat(path).st_ctime < QUIET_SECONDS
-        return False
-
     def _inspect(self, path: str) -> FileSplit | None:
         """Return a split for the file.
 
@@ -260,7 +204,7 @@ class Arrivals(FileSystemEventHandler):
         """
         file, reason = None, ""
         try:
-            file = inspect(path, "whitespace", "replace")
+            file = inspect(path, self._reading)
         except OSError as error:
             reason = failure_reason(path, error)
         except InputError as error:
@@ -271,10 +215,12 @@ class Arrivals(FileSystemEventHandler):
         return FileSplit(path, 0, file.size, file.size, file.mtime_ns, file.compression)
 
 
-def _is_link(path: str) -> bool:
-    """Return True if the path is a symlink or has multiple hard links."""
-    with suppress(FileNotFoundError):
-        return os.path.islink(path) or os.stat(path).st_nlink > 1
+def _has_changed(path: str, manifest: StreamManifest) -> bool:
+    """Return True if the manifest has an outdated version of the file."""
+    if seq := manifest.latest(path):
+        with suppress(OSError):
+            info, known = os.stat(path), manifest.inputs[seq - 1]
+            return (known.size, known.mtime_ns) != (info.st_size, info.st_mtime_ns)
     return False
 
 

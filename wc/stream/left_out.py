@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -19,14 +20,20 @@ log = logging.getLogger(__name__)
 #: A log of [path, reason] rows in the job directory. An empty reason clears the entry.
 NAME = "left_out.jsonl"
 
-TEMPORARY = (".tmp", ".part", ".crdownload", ".swp", "~")
-#: Vim creates and deletes a file with this name to test whether a directory is writable.
-VIM_TEST = "4913"
+#: The endings that editors, browsers and transfer tools give to unfinished files, in lowercase.
+TEMPORARY = (
+    *("~", ".swp", ".tmp", ".temp", ".gstmp", "._copying_", ".part", ".partial", ".filepart"),
+    *(".crdownload", ".crswap", ".opdownload", ".download", ".downloading", ".uploading"),
+    *(".incomplete", ".inprogress", ".in-progress", ".aria2", ".!qb", ".!ut", ".!sync"),
+)
+#: Vim's test for a writable directory, Emacs's auto-save files, Office's lock files, and the name
+#: that inotify reports for a file opened with O_TMPFILE.
+SCRATCH = re.compile(r"4913|#.*#|~\$.*|#\d+")
 
 
 def is_temporary(name: str) -> bool:
     """Return True for the names of hidden and temporary files, which streams ignore."""
-    return name.startswith(".") or name.endswith(TEMPORARY) or name == VIM_TEST
+    return name.startswith(".") or name.lower().endswith(TEMPORARY) or bool(SCRATCH.fullmatch(name))
 
 
 def ignored(folder: str, since: float) -> list[str]:
@@ -68,7 +75,7 @@ class LeftOut:
         self._job = job
         self._reasons = read(job)
 
-    def __contains__(self, path: str) -> bool:
+    def __contains__(self, path: object) -> bool:
         return path in self._reasons
 
     def note(self, path: str, reason: str) -> None:

@@ -16,8 +16,10 @@ from watchdog.events import (
     FileAttribEvent,
     FileClosedEvent,
     FileCreatedEvent,
+    FileDeletedEvent,
     FileModifiedEvent,
     FileMovedEvent,
+    FileOpenedEvent,
     FileSystemEvent,
     FileSystemEventHandler,
 )
@@ -26,10 +28,9 @@ from watchdog.observers.inotify import InotifyObserver
 from wc.core.files.printable import printable
 from wc.inputs.expand import InputError
 
-#: Read events are excluded because workers generate many of them. watchdog subscribes to attribute
-#: changes when FileModifiedEvent is in the list.
+#: watchdog subscribes to attribute changes when FileModifiedEvent is in the list.
 EVENTS: list[type[FileSystemEvent]] = [
-    *(FileClosedEvent, FileCreatedEvent, FileMovedEvent),
+    *(FileClosedEvent, FileCreatedEvent, FileDeletedEvent, FileMovedEvent, FileOpenedEvent),
     *(FileAttribEvent, FileModifiedEvent, EventsLostEvent),
 ]
 #: The kernel limit behind each inotify error.

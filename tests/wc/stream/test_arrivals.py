@@ -7,6 +7,7 @@ import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from tests.wc.support.disk import no_room
 from wc.inputs.expand import InputError
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.manifests.stream_manifest import StreamManifest
-from wc.stream import arrivals, left_out
+from wc.stream import arrivals, left_out, pending_files
 from wc.stream.arrivals import Arrivals
 from wc.stream.watched_folder import require_watchable
 
@@ -63,7 +64,7 @@ def test_a_folder_that_goes_and_comes_back(tmp_path: Path, monkeypatch: pytest.M
     """Given a folder that is missing when the driver begins, and is removed again later. Expect the
     reason to be told, and the files to be taken whenever the folder is there."""
     monkeypatch.setattr(arrivals, "RETRY_SECONDS", 0.01)
-    monkeypatch.setattr(arrivals, "QUIET_SECONDS", 0.0)
+    monkeypatch.setattr(pending_files, "QUIET_SECONDS", 0.0)
     folder, manifest = tmp_path / "new", watched_manifest()
     watched = Arrivals(str(folder), 0.0, tmp_path)
     watched.begin(manifest)
@@ -85,7 +86,7 @@ def test_a_folder_that_is_replaced_and_events_that_are_lost(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(arrivals, "RETRY_SECONDS", 0.01)
-    monkeypatch.setattr(arrivals, "QUIET_SECONDS", 0.0)
+    monkeypatch.setattr(pending_files, "QUIET_SECONDS", 0.0)
     folder, manifest = tmp_path / "in", watched_manifest()
     with watching(tmp_path, manifest) as watched:
         # Given another folder under the watched name, the old one being there still
@@ -95,13 +96,13 @@ def test_a_folder_that_is_replaced_and_events_that_are_lost(
         eventually(lambda: watched.take(manifest), "a file of the new folder is taken")
         # If the kernel drops the event that a file is closed, which has not come here
         with (folder / "2.txt").open("w"):
-            watched.on_any_event(EventsLostEvent(str(folder), is_directory=True))
+            watched.pending.on_any_event(EventsLostEvent(str(folder), is_directory=True))
             eventually(lambda: watched.take(manifest), "a file without an event is taken")
     assert live(manifest) == ["1.txt", "2.txt"]
 
 
 def test_links_count_and_what_does_not_is_named(tmp_path: Path) -> None:
-    """Given files that only get a link in the folder, one in UTF-16, and an older one that is still
+    """Given files that only get a link in the folder, one PDF file, and an older one that is still
     being written at the end. Expect the links to count, and the reasons of the others to be
     kept."""
     folder, manifest, source = tmp_path / "in", watched_manifest(), tmp_path / "source"
@@ -112,8 +113,8 @@ def test_links_count_and_what_does_not_is_named(tmp_path: Path) -> None:
         print("word", file=log, flush=True)
         (folder / "symbolic").symlink_to(source)
         (folder / "hard").hardlink_to(source)
-        (folder / "utf-16").write_bytes(b"\xff\xfea\0")
-        (folder / "mended").write_bytes(b"\xff\xfea\0")
+        (folder / "pdf").write_bytes(b"%PDF-1.7")
+        (folder / "mended").write_bytes(b"%PDF-1.7")
 
         def are_seen() -> bool:
             watched.take(manifest)
@@ -125,9 +126,64 @@ def test_links_count_and_what_does_not_is_named(tmp_path: Path) -> None:
         watched.take_last(manifest)
     assert live(manifest) == ["hard", "mended", "symbolic"]
     reasons = left_out.as_dead(tmp_path, "h1")
-    assert reasons.keys() == {"h1/in/utf-16", "h1/in/open.txt"}
-    assert "is UTF-16, not UTF-8. Convert it" in reasons["h1/in/utf-16"]["error"]
+    assert reasons.keys() == {"h1/in/pdf", "h1/in/open.txt"}
+    assert "is a PDF document" in reasons["h1/in/pdf"]["error"]
     assert "open.txt was still being written" in reasons["h1/in/open.txt"]["error"]
+
+
+def await_live(watched: Arrivals, manifest: StreamManifest, names: str) -> None:
+    def are_live() -> bool:
+        watched.take(manifest)
+        return live(manifest) == names.split()
+
+    eventually(are_live, f"the stream consists of {names}")
+
+
+def test_files_that_are_linked_into_place_are_counted_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pending_files, "QUIET_SECONDS", 0.0)
+    folder, manifest, source = tmp_path / "in", watched_manifest(), tmp_path / "source"
+    with watching(tmp_path, manifest) as watched:
+        # Given hard links whose original names are gone, and a symbolic link
+        for name, text in {"empty": "", "mail": "word"}.items():
+            source.write_text(text)
+            (folder / name).hardlink_to(source)
+            source.unlink()
+        assert (folder / "mail").read_text() == "word"  # A reader must not look like a writer.
+        source.write_text("one")
+        (folder / "symbolic").symlink_to(source)
+        await_live(watched, manifest, "empty mail symbolic")
+        # If a file is renamed by linking and unlinking it, and a link's target grows
+        monkeypatch.setattr(pending_files, "LINK_SECONDS", 600.0)
+        (folder / "read").hardlink_to(folder / "mail")
+        (folder / "mail").unlink()
+        await_live(watched, manifest, "empty read symbolic")
+        source.write_text("one two")
+        watched.take_last(manifest)
+    # Expect only the final version of each file
+    assert live(manifest) == ["empty", "read", "symbolic"]
+    assert manifest.inputs[-1].size == len("one two")
+    assert left_out.read(tmp_path) == {}
+
+
+def test_unfinished_files_are_not_counted(tmp_path: Path) -> None:
+    folder, manifest = tmp_path / "in", watched_manifest()
+    # Given abandoned uploads, and two new files that are still open
+    with (
+        watching(tmp_path, manifest) as watched,
+        (folder / "silent").open("w"),
+        (folder / "slow").open("w") as slow,
+    ):
+        print("word", file=slow, flush=True)
+        for name in ("a._COPYING_", "a.filepart", "a.1f2e.partial", "A.TMP", "#12", "partial"):
+            (folder / name).write_text("word")
+        eventually(lambda: str(folder / "partial") in watched.pending.ready, "the events arrive")
+        await_live(watched, manifest, "partial")
+        watched.take_last(manifest)
+    # Expect the uploads to be ignored, and the open files to be reported
+    assert live(manifest) == ["partial"]
+    assert left_out.as_dead(tmp_path, "h1").keys() == {"h1/in/silent", "h1/in/slow"}
 
 
 def test_a_rotated_log_counts_once(tmp_path: Path) -> None:
@@ -135,14 +191,7 @@ def test_a_rotated_log_counts_once(tmp_path: Path) -> None:
     content to count once, under its last name, also for a driver that starts anew."""
     folder, manifest = tmp_path / "in", watched_manifest()
     with watching(tmp_path, manifest) as watched:
-
-        def takes(names: str) -> None:
-            def are_taken() -> bool:
-                watched.take(manifest)
-                return live(manifest) == names.split()
-
-            eventually(are_taken, f"{names} count")
-
+        takes = partial(await_live, watched, manifest)
         (folder / "log").write_text("first")
         takes("log")
         (folder / "log").rename(folder / "log.1")
@@ -177,7 +226,7 @@ def test_files_that_come_while_the_disk_is_full_are_taken_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Given three files, and room for the record of one and a half
-    monkeypatch.setattr(arrivals, "QUIET_SECONDS", 0.0)
+    monkeypatch.setattr(pending_files, "QUIET_SECONDS", 0.0)
     (tmp_path / "in").mkdir()
     for name in "abc":
         (tmp_path / "in" / name).write_text("word")
