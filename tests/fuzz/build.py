@@ -16,7 +16,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 KERNEL = HERE.parent.parent / "wc" / "counts" / "native"
 DICTIONARY = HERE / "words.dict"
-TARGETS = ("count", "delta")
+TARGETS = ("count", "csv", "delta")
 PACKAGES = "clang libclang-rt-dev"
 COMPILE_SECONDS = 300
 FLAGS = (
@@ -80,6 +80,8 @@ BUGS = {
         "delta->count_width, delta->count_width)",
         "delta->count_width, 1)",
     ),
+    # reading past a quote at the end of a chunk
+    "quote": Bug("csv", "csv/record.h", "parser->end - stop < 2", "parser->end - stop < 1"),
 }
 
 

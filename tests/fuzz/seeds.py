@@ -61,10 +61,22 @@ def _texts() -> list[bytes]:
     ]
 
 
+def _records() -> list[bytes]:
+    records = f'1,{WORDS}\n \t\n2, "a,  ""b""\nc"d\n3,"N/A",x"\n4\n,#N/A N/A,\n'.encode()
+    records += b'5,"%b"\n' % b" ".join(TEXTS[3:7])
+    dialects = [(0, b",", b"\n"), (5, b";", b"\n"), (10, b"\t", b"\r\n"), (19, b"|", b"\r")]
+    second_of_three = 10
+    return [
+        bytes([style, second_of_three, step]) + records.replace(b",", sign).replace(b"\n", ending)
+        for style, sign, ending in dialects
+        for step in (0, 1, 50)
+    ]
+
+
 def _deltas() -> list[bytes]:
     # A multiple of four: the rest is a delta. Else deltas are built of the rest, and damaged.
     raw = [b"\0" + delta.pack(counts) for counts in COUNTS]
     return raw + [b"\1\20\0\0" + text for text in TEXTS] + [b"\3\60\0\0" + text for text in TEXTS]
 
 
-_SEEDS: dict[str, Callable[[], list[bytes]]] = {"count": _texts, "delta": _deltas}
+_SEEDS: dict[str, Callable[[], list[bytes]]] = {"count": _texts, "csv": _records, "delta": _deltas}

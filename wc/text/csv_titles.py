@@ -26,8 +26,10 @@ _ROW = re.compile(rf"(?>(?:[ \t]*+{_END})*)({_FIELD}(?:[{SEPARATORS}] *+{_FIELD}
 class _Likeness(NamedTuple):
     """The signs that a row is a header, with the strongest first."""
 
-    several_names: bool
+    several_columns: bool
+    unpadded: bool
     no_numbers: bool
+    last_column_named: bool
     exact_name: bool
 
 
@@ -77,9 +79,11 @@ def _rows(text: str, start: int) -> Iterator[re.Match[str]]:
 def _likeness(header: Header, column: str) -> _Likeness:
     names = [name.strip() for name in header.names]
     return _Likeness(
-        several_names=any(names[:-1]) and bool(names[-1]),
+        several_columns=_width(names) > 1,
+        unpadded=not header.layout.padded,
         no_numbers=not any(re.match("[0-9]", name) for name in names),
-        exact_name=header.names[header.column] == column and not header.layout.padded,
+        last_column_named=bool(names[-1]),
+        exact_name=header.names[header.column] == column,
     )
 
 

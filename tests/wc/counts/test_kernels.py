@@ -8,13 +8,12 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.wc.support import csv_truth
 from tests.wc.support import strategies as given_
 from wc.counts import delta, python_kernel
-from wc.counts.kernel import BadEncoding, BadRecord
+from wc.counts.kernel import BadEncoding
 from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
 ERRORS = st.sampled_from(["strict", "replace"])
@@ -25,8 +24,6 @@ def outcome(kernel: ModuleType, data: bytes, size: int, tokenizer: str, errors: 
         return kernel.count(given_.cut(data, size), tokenizer, errors)
     except BadEncoding as error:
         return error.offset, error.reason
-    except BadRecord as error:
-        return str(error)
 
 
 OF_TEXT = st.sampled_from(
@@ -85,30 +82,6 @@ def test_long_runs_of_letters(compiled: ModuleType) -> None:
     expected = delta.pack({word.lower(): 1 for word in words})
     for size in (1000, 65_536, len(data)):
         assert compiled.count(given_.cut(data, size), "letters") == expected
-
-
-@st.composite
-def csv_bytes(draw: st.DrawFn) -> bytes:
-    """A header, good or bad, and what may follow; now and then with bytes that are not UTF-8."""
-    data = bytearray((draw(csv_truth.headers) + draw(csv_truth.raw)).encode())
-    if draw(st.integers(0, 9)) == 0:
-        place = draw(st.integers(0, len(data)))
-        data[place:place] = draw(st.sampled_from([b"\xff", b"\xe2\x80", b"\xc3"]))
-    return bytes(data)
-
-
-@given(csv_bytes(), given_.piece_sizes, ERRORS)
-@example(b'id,text\n1,"a\nb\n"\n \n1,2,3\n', 3, "strict")  # lines within quotes are counted too
-@example(b'\nid,text\n\t\n1,"\n","\n', 65_536, "strict")
-@example(b"id,text\n1,2,3\n4,\xff\n", 65_536, "strict")  # bad text comes first in a piece,
-@example(b"id,body\n4,\xff\n", 65_536, "strict")  # wherever in it
-@example(b"id,text\n1,2,3\n4,\xff\n", 16, "strict")
-@example(b'\n "a\nb",text\n1,"a\n"\n', 1, "strict")  # this header is of one field
-@example(b'\n"a\nb",text\n1,"a\n"\n', 1, "strict")
-def test_tweets_of_any_bytes(compiled: ModuleType, data: bytes, size: int, errors: str) -> None:
-    # Given the same pieces: which of two errors is found first may depend on them
-    plain = outcome(python_kernel, data, size, "tweets-csv", errors)
-    assert outcome(compiled, data, size, "tweets-csv", errors) == plain
 
 
 @given(st.lists(st.text(max_size=20), max_size=50), st.integers(1, 2**40))

@@ -1,0 +1,90 @@
+"""Title rows and empty rows at the end of a CSV file are skipped, and nothing else is."""
+
+import pytest
+
+from tests.wc.support.strategies import cut
+from wc.text import tokenizers
+from wc.text.csv_empty_rows import count_empty_rows
+from wc.text.csv_header import BadRecord
+from wc.text.csv_titles import MOST_TITLES
+from wc.text.tweets_csv import read_header
+
+TABLE = "id,text,user\n1,a b,ann\n"
+
+
+def words(text: str, column: str = "text", rules: int = 4) -> list[str]:
+    found = tokenizers.words(cut(text.encode(), 1), f"tweets-csv-{rules}", column=column)
+    return [word for chunk in found for word in chunk]
+
+
+@pytest.mark.parametrize(
+    ("above", "titles"),
+    [
+        ("\n", 0),
+        ("The text of our tweets\n\n", 1),
+        ("Report,,\n,,\n", 2),
+        ("sep=,\n# Exported: May 5, 2024\n", 1),
+        ('"Report\ntext,of,tweets\n",,\n', 1),
+        ("Note\n" * MOST_TITLES, MOST_TITLES),
+    ],
+)
+@pytest.mark.parametrize(("separator", "ending"), [(",", "\n"), (";", "\r\n"), ("|", "\r")])
+def test_titles_and_empty_rows_are_skipped(
+    above: str, titles: int, separator: str, ending: str
+) -> None:
+    text = f"{above}{TABLE},,\n\n , ,\n,,,,".replace(",", separator).replace("\n", ending)
+    assert words(text) == ["a", "b"]
+    header, _ = read_header([text.encode()])
+    assert (header.titles, count_empty_rows(text.encode(), header.layout)) == (titles, 3)
+
+
+@pytest.mark.parametrize(
+    "title",
+    ["Text", "text", "text,,", "Export, text, 2024", "Export,text,2024", "Export, text, all"],
+)
+@pytest.mark.parametrize("header", ["id,text,user", "id;Text;user", "id,text,"])
+def test_a_title_is_not_mistaken_for_the_header(title: str, header: str) -> None:
+    with pytest.raises(BadRecord, match="Lines 1 and 3 both look like a header"):
+        words(f"{title}\n\n{header}\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("user,type,body\nann,text,hi\nbob,photo,ho\n", "Line 2 .* record.*--column"),
+        (",type,body\n0,text,hi\n", "Line 2 .* record"),
+        ("body\nhi\ntext\nho\n", "Line 3 .* record"),
+        ("user,body\nann,call;text;write\nbob,hi\n", "Line 2 .* record"),
+        ('user,body\nann,"a\nb,text,c\nd,e,f"\n', "Line 1 .* no column named 'text'"),
+        ("Report\nText\n" + TABLE, "Line 2 .* title"),
+        ("Note\n" * (MOST_TITLES + 1) + TABLE, "up to 20 title rows"),
+    ],
+)
+def test_an_uncertain_header_is_rejected(text: str, message: str) -> None:
+    with pytest.raises(BadRecord, match=message):
+        words(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("user,type,text\nann,text,text\n", ["text"]),
+        ("id,Text\n1,text\n", ["text"]),
+        (",text\n0,text\n", ["text"]),
+        ("text\nText\ntext\n", ["Text", "text"]),
+        ('id,text\n,\n1,a\n"",""\n', ["nan", "a", "nan"]),
+        ('id,text\n1,"\n,\n"\n2, \n', ["\n,\n", "", ""]),
+    ],
+)
+def test_records_are_not_skipped(text: str, expected: list[str]) -> None:
+    assert words(text) == expected
+
+
+def test_any_column_can_be_chosen() -> None:
+    assert words("Report\n" + TABLE, "User") == ["ann"]
+
+
+def test_older_jobs_skip_nothing() -> None:
+    assert words(TABLE + ",,\n", rules=3) == ["a", "b", "nan"]
+    with pytest.raises(BadRecord, match="no column named 'text'"):
+        words("Report\n" + TABLE, rules=3)
