@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
+from operator import eq, itemgetter
 
+from faultline.jobs.progress.top_words import ask_top, plain_rows
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
+from faultline.wc_client.word_stream import counts_of, groups_of
 from provision.inventory.model import Host
-from provision.reporting.formats import columns, printable
+from wc.core.records import Words
 
 
-def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> list[str]:
-    """Fetch the most frequent words from each host, and merge them into one list."""
-    words = ("top", "--job", job, "--limit", str(limit))
+def top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]) -> dict[str, Answer]:
+    """Like `count`, for every word that is among the most frequent on any replica."""
+    answers = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
+    lists = [answer["words"] for answer in answers.values() if not isinstance(answer, HostError)]
+    if all(len(other) == len(lists[0]) and all(map(eq, other, lists[0])) for other in lists[1:]):
+        return _results(answers)
     highest: Counter[str] = Counter()
-    for answer in cluster.on_all(lambda host: cluster.ask(host, *words), hosts).values():
-        if not isinstance(answer, HostError):
-            highest |= Counter(dict(answer["words"]))
-    return [word for word, _ in highest.most_common()]
+    for words in lists:
+        highest |= Counter(dict(words))
+    return count(cluster, job, [word for word, _ in highest.most_common()], hosts)
 
 
 def count(
@@ -31,6 +37,10 @@ def count(
     """
     text = json.dumps(words)
     answers = cluster.on_all(lambda h: cluster.ask(h, "count", "--job", job, stdin=text), hosts)
+    return _results(answers)
+
+
+def _results(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:
     return {
         name: {"error": answer.reason}
         if isinstance(answer, HostError)
@@ -39,13 +49,24 @@ def count(
     }
 
 
-def lines(replicas: Mapping[str, Answer]) -> list[str]:
+def lines(replicas: Mapping[str, Answer]) -> Iterator[str]:
     """Format a table with one column per reachable replica, followed by any errors."""
-    counts = {name: dict(one["words"]) for name, one in replicas.items() if "words" in one}
-    rows = [[*counts, ""], [*(f"{replicas[name]['applied']:,}" for name in counts), "(splits)"]]
-    for word in next(iter(counts.values()), ()):
-        rows.append([*(f"{one[word]:,}" for one in counts.values()), printable(word)])
-    errors = [
-        f"{n} is unreachable: {one['error']}" for n, one in replicas.items() if n not in counts
-    ]
-    return columns(rows, ">" * len(counts) + "<") + errors
+    if reachable := {name: one for name, one in replicas.items() if "words" in one}:
+        yield from _table(reachable)
+    yield from (f"{n} is unreachable: {r['error']}" for n, r in replicas.items() if "error" in r)
+
+
+def _table(replicas: Mapping[str, Answer]) -> Iterator[str]:
+    """Format the counts of replicas that list the same words in the same order."""
+    widths = []
+    for name, one in replicas.items():
+        highest = max([one["applied"], *counts_of(one["words"])])
+        widths.append(max(len(name), len(f"{highest:,}")))
+    cells = "".join(f"{{:>{width},}}  " for width in widths).format
+    yield "  ".join(map(str.rjust, replicas, widths))
+    yield cells(*(one["applied"] for one in replicas.values())) + "(splits)"
+    lists = [one["words"] for one in replicas.values()]
+    counts = zip(*(map(itemgetter(1), words) for words in lists), strict=True)
+    for _, words in groups_of(lists[0]):
+        for numbers, rows in groupby(zip(words, counts, strict=False), itemgetter(1)):
+            yield plain_rows(cells(*numbers), [word for word, _ in rows])

@@ -11,10 +11,11 @@ from faultline.jobs.progress.top_words import ask_top, table
 from faultline.jobs.state.job_state import JobState, ask, format_wait, job_state, latest
 from faultline.replicas.read_repair import Repair, repair_lines
 from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.word_stream import counts_of
 from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import format_list, plural, quote_word
 from provision.reporting.result import Result, reasons
-from wc.core.records import Words
+from wc.core.records import HostState, Words
 
 
 class Counts(Words):
@@ -23,6 +24,8 @@ class Counts(Words):
     The state is described in jobs/state/job_state.py. If several replicas were queried,
     ``replicas`` maps each replica's name to its result. A result has the keys "applied" and
     "words", or the key "error" if the query failed.
+
+    With `--output`, ``words`` is empty and ``rows`` is the number of words written to ``output``.
     """
 
     state: str
@@ -32,6 +35,8 @@ class Counts(Words):
     headline: NotRequired[str]
     needs_repair: NotRequired[bool]
     replicas: NotRequired[dict[str, dict[str, Any]]]
+    output: NotRequired[str]
+    rows: NotRequired[int]
 
 
 def top(
@@ -45,10 +50,9 @@ def top(
         name, state = _state(cluster, job)
         options = ["--repair"] if repair else []
         words = ask_top(cluster, name, limit, hosts, *options)
-        answer = _joined(words, _state(cluster, name)[1] if repair else state)
+        answer = with_job_state(words, _state(cluster, name)[1] if repair else state)
         if each:
-            highest = each_replica.top(cluster, name, limit, hosts)
-            answer["replicas"] = each_replica.count(cluster, name, highest, hosts)
+            answer["replicas"] = each_replica.top(cluster, name, limit, hosts)
     return _result(answer)
 
 
@@ -60,14 +64,19 @@ def count(
         name, state = _state(cluster, job)
         text = json.dumps(words)
         found = cluster.first(lambda h: cluster.ask(h, "count", "--job", name, stdin=text), hosts)
-        answer = _joined(found, state)
+        answer = with_job_state(found, state)
         if each:
             answer["replicas"] = each_replica.count(cluster, name, words, hosts)
     return _result(answer)
 
 
 def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
-    """Return the name and overall state of a job, defaulting to the latest job.
+    name, answers = host_states(cluster, job)
+    return name, job_state(name, answers)
+
+
+def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]:
+    """Return the name of a job and its state on each host, defaulting to the latest job.
 
     Call this before reading counts from a replica, so that the counts are never older than the
     state.
@@ -82,10 +91,11 @@ def _state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
 
         name = finding.require(cluster, job).name
         answers = ask(cluster, name)
-    return name, job_state(name, answers)
+    return name, answers
 
 
-def _joined(words: Words, state: JobState | None) -> Counts:
+def with_job_state(words: Words, state: JobState | None) -> Counts:
+    """Combine one replica's words with the state of the job across all replicas."""
     own = {key: value for key, value in words.items() if key != "digest"}
     if state:
         return cast(Counts, {**own, **state.figures()})
@@ -98,15 +108,21 @@ def _result(answer: Counts) -> Result[Counts]:
     return Result(answer, _text(answer), failed=reasons(errors))
 
 
-def _text(answer: Counts) -> Iterator[object]:
+def heading(answer: Counts) -> Iterator[str]:
+    """Yield the outcome of any read repair, followed by the job's state."""
     if "repair" in answer:
         yield from repair_lines(cast(Repair, answer["repair"]), check=False)
     yield from title(answer)
+
+
+def _text(answer: Counts) -> Iterator[object]:
+    yield from heading(answer)
     if "replicas" in answer:
         yield from each_replica.lines(answer["replicas"])
         return
     yield from table(answer["words"])
-    yield from absence_lines(answer)
+    if 0 in counts_of(answer["words"]):
+        yield from absence_lines(answer)
 
 
 def title(answer: Counts) -> Iterator[str]:

@@ -21,7 +21,7 @@ from faultline.tasks.options import plain
 from provision.inventory.model import Inventory
 from provision.named_inventory import open_inventory, require_counting
 from provision.reporting.exit_codes import CommandError, UsageError, expected
-from provision.reporting.output import with_program_name
+from provision.reporting.output import json_pieces, with_program_name
 from provision.reporting.printer import AnyResult, code_of
 from provision.reporting.result import Listener, Result
 
@@ -140,7 +140,7 @@ class Command:
             raise KeyboardInterrupt
         reason = result.unknown or result.failed
         more = [warning for warning in listener.warnings if warning not in reason]
-        answer = json.loads(json.dumps(result.answer))  # turn tuples into lists, as `--json` does
+        answer = json.loads("".join(json_pieces(result.answer)))  # exactly what `--json` prints
         return Reply(answer, code_of(result), with_program_name("\n".join([reason, *more])))
 
 

@@ -59,17 +59,32 @@ class ResultCommands(Commands):
         repair: Annotated[bool, "Run read repair first."] = False,
         host: Replicas = None,
         each: Each = False,
+        output: Annotated[
+            File, "Write the words to a .tsv, .csv or .jsonl file, or '-' for TSV on stdout."
+        ] = None,
     ) -> "Result[Counts]":
         """Show the most frequent words, even while a job is running.
 
+        With --output, all words are written unless you pass --limit, and the exit code is 1 if the
+        job is not complete. TSV and JSON Lines preserve every word exactly. CSV is for
+        spreadsheets.
+
         Example: fab top --limit 25
         """
+        from faultline.counts.export import export
         from faultline.counts.words import top
 
-        inventory = self._open_counting()
-        rows = allowed.ROWS.optional("--limit", limit, inventory.job.top)
+        inventory, path = self._open_counting(), path_of(output)
+        rows = allowed.ROWS.optional("--limit", limit, inventory.job.top if path is None else 0)
         hosts, each = _to_ask(inventory, host, each)
-        return top(inventory, job or "", rows, hosts, each=each, repair=repair)
+        if path is None:
+            return top(inventory, job or "", rows, hosts, each=each, repair=repair)
+        if each:
+            raise UsageError(
+                "--output writes the counts of one replica, so it cannot be used with --each or "
+                "several hosts. Export each replica separately with --host."
+            )
+        return export(inventory, job or "", rows, hosts, self._listener, output=path, repair=repair)
 
     @command
     def count(

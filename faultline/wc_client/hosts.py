@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from faultline.wc_client import local_command
@@ -79,7 +79,7 @@ class JobHosts(Hosts):
             raise _failure(host, result)
         return json.loads(result.stdout.splitlines()[-1])
 
-    def stream(self, host: Host, *words: str) -> Iterator[Answer]:
+    def stream(self, host: Host, *words: str) -> Generator[Answer, None, None]:
         """Run a command and yield each JSON object as it is printed.
 
         Raises HostError if the host is unreachable or the command fails.
@@ -93,9 +93,13 @@ class JobHosts(Hosts):
                 yield from connector.stream(self._command(host, *words))
 
         try:
-            for line in lines():
+            for line in (output := lines()):
                 if line.startswith("{"):
-                    yield json.loads(line)
+                    try:
+                        yield json.loads(line)
+                    except json.JSONDecodeError:
+                        next(output, None)  # if the command has died, this raises the reason
+                        raise HostError(host.name, "The response was cut short.") from None
         except CommandFailed as error:
             raise _failure(host, error.result) from error
         except ConnectorError as error:
@@ -161,7 +165,9 @@ class JobHosts(Hosts):
 
 def _failure(host: Host, result: ShellResult) -> HostError:
     """Build the HostError for a failed command, suggesting a fix if the cause is known."""
-    text = result.stderr.strip() or f"The command failed with exit code {result.exit_code}."
+    text = result.stderr.strip()
+    if not text or text.startswith('{"'):  # a stream's last line may be data rather than an error
+        text = f"The command failed with exit code {result.exit_code}."
     if text.startswith("Traceback"):  # only the last line is useful to the user
         text = text.splitlines()[-1]
     known = {NO_PYTHON: NOT_PROVISIONED, UNKNOWN_COMMAND: OUTDATED}

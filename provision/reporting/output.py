@@ -16,7 +16,8 @@ import shlex
 import shutil
 import sys
 import textwrap
-from collections.abc import Iterable, Mapping
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, TextIO
 
@@ -56,12 +57,43 @@ def sudo_command() -> str:
 
 def with_program_name(text: str) -> str:
     """Replace `fab` in suggested commands with the name under which the program was invoked."""
-    return ProgramName.hint.sub(ProgramName.name, text) if ProgramName.hint else text
+    return (
+        ProgramName.hint.sub(ProgramName.name, text)
+        if ProgramName.hint and "fab " in text
+        else text
+    )
+
+
+class LongList(ABC):
+    """A list in a command's result that is too long to convert to JSON all at once."""
+
+    @abstractmethod
+    def json_items(self) -> Iterator[str]:
+        """Yield the list's items as JSON. Each string holds one or more, separated by commas."""
+
+
+def json_pieces(answer: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the JSON text of a result that may contain LongList objects."""
+    marker, lists = os.urandom(16).hex(), []
+
+    def postpone(value: object) -> list[str]:
+        if not isinstance(value, LongList):
+            raise TypeError(f"Cannot convert a {type(value).__name__} to JSON.")
+        lists.append(value)
+        return [marker]
+
+    first, *rest = json.dumps(answer, default=postpone).split(f'"{marker}"')
+    yield first
+    for long_list, following in zip(lists, rest, strict=True):
+        for number, items in enumerate(long_list.json_items()):
+            yield f", {items}" if number else items
+        yield following
 
 
 def print_json(answer: Mapping[str, Any]) -> None:
     """Print one JSON object on one line of standard output."""
-    sys.stdout.write(json.dumps(answer) + "\n")
+    sys.stdout.writelines(json_pieces(answer))
+    sys.stdout.write("\n")
     sys.stdout.flush()
 
 

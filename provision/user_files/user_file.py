@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 import secrets
 import stat
+import tempfile
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -29,7 +31,25 @@ def require_regular(path: Path) -> None:
         raise UsageError(f"{path}: {error.strerror}") from None
 
 
-def write(path: Path, content: bytes) -> None:
+def require_writable(path: Path) -> None:
+    """Raise UsageError if the file is read-only, or if `write` would be unable to create it."""
+    require_regular(path)
+    if path.is_symlink():
+        with acting_as_owner(path):
+            require_writable(path.parent / path.readlink())
+        return
+    try:
+        with suppress(FileNotFoundError):
+            os.close(os.open(path, os.O_WRONLY))
+        tempfile.TemporaryFile(dir=path.parent).close()
+    except OSError as error:
+        raise UsageError(
+            f"Cannot write to {path}: {error.strerror}. Choose a writable file in an existing "
+            "directory."
+        ) from None
+
+
+def write(path: Path, content: bytes | Iterable[bytes]) -> None:
     """Replace a file and sync it to disk, keeping its permissions.
 
     Raises UsageError if the path exists but is not a regular file, or OSError if the write fails.
@@ -44,7 +64,7 @@ def write(path: Path, content: bytes) -> None:
         with unfinished.open("xb") as file:
             with suppress(FileNotFoundError):
                 os.fchmod(file.fileno(), path.stat().st_mode & 0o777)
-            file.write(content)
+            file.writelines([content] if isinstance(content, bytes) else content)
             file.flush()
             os.fsync(file.fileno())
         unfinished.replace(path)

@@ -6,8 +6,9 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from wc.backends.api import Rejected, Unavailable
@@ -19,6 +20,7 @@ from wc.cli.count import count
 from wc.cli.file_commands import Answer
 from wc.cli.job_list import job_list
 from wc.cli.top import top
+from wc.cli.top_groups import UnreadableCounts, top_groups
 from wc.core.config import Config
 from wc.core.files.links import without_secret
 from wc.jobs import host_jobs, tombstones
@@ -52,6 +54,7 @@ EXPECTED_ERRORS = (
     SpecError,
     Rejected,
     Unavailable,
+    UnreadableCounts,
     ValueError,
     FileNotFoundError,
 )
@@ -157,7 +160,7 @@ def _import(cfg: Config, options: argparse.Namespace) -> Answer:
     return merge_file(replicas, targets, Path(options.file), options.job, cfg.jobs)
 
 
-def _top(cfg: Config, options: argparse.Namespace) -> Answer:
+def _top(cfg: Config, options: argparse.Namespace) -> Answer | Iterator[Answer]:
     replica = _own_replica(cfg)
     spec = _spec(cfg, replica, options.job)
     answer: dict[str, object] = {"host": replica.name}
@@ -165,6 +168,10 @@ def _top(cfg: Config, options: argparse.Namespace) -> Answer:
         replicas = ReplicaSet(cfg, "driver")
         answer["repair"] = repair_jobs(replicas, spec.name, jobs=cfg.jobs)
         replicas.close()
+    if options.groups:
+        state, rows, groups = top_groups(replica.job(spec.name), spec, options.limit)
+        lines = ({"count": number, "words": words} for number, words in groups)
+        return chain([{**answer, **state, "rows": rows}], lines)
     return {**answer, **top(replica.job(spec.name), spec, options.limit)}
 
 
@@ -290,7 +297,7 @@ def _delete(cfg: Config, _: argparse.Namespace) -> Answer:
     return {"host": cfg.host, "replica": ""}
 
 
-ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer]] = {
+ANSWERS: dict[str, Callable[[Config, argparse.Namespace], Answer | Iterator[Answer]]] = {
     "job": _job,
     "jobs": _jobs,
     "names": _names,

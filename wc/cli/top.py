@@ -17,7 +17,7 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
     Otherwise (for example, while the job is running), the per-split counts are added up.
     """
     status = store.status(spec.origins)
-    published = status.published == status.digest and _has_top(store, spec, limit)
+    published = status.published == status.digest and has_top(store, spec, limit)
     if published or not spec.has_deltas:
         words = store.published_top(limit)
     else:
@@ -38,7 +38,7 @@ def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -
     }
 
 
-def _has_top(store: ResultStore, spec: JobSpec, limit: int) -> bool:
+def has_top(store: ResultStore, spec: JobSpec, limit: int) -> bool:
     """Return True if the ``limit`` most frequent words have been published.
 
     A limit of 0 means all words.

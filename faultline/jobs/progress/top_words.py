@@ -1,11 +1,18 @@
 """Ask the replicas for a job's most frequent words, and show them as a table."""
 
 from collections.abc import Container, Iterator, Sequence
+from typing import cast
 
 from faultline.jobs.option_values import ALL_WORDS
-from faultline.wc_client.hosts import JobHosts
+from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.word_stream import WordList, counts_of, groups_of, word_stream
 from provision.inventory.model import Host
+from provision.reporting.formats import SHOWN_WORD, printable
+from provision.reporting.result import Verbatim
 from wc.core.records import TopWords
+
+#: Lists with more words than this are streamed from the host, and printed without borders.
+SHORT_LIST = 1000
 
 
 def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
@@ -16,16 +23,44 @@ def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str]
     hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
     number = 0 if limit == ALL_WORDS else max(1, limit)  # hosts treat 0 as unlimited
     answer = ask_top(cluster, job, number, hosts)
-    return answer | {"words": answer["words"][:limit]}
+    return answer if limit else answer | {"words": []}
 
 
 def ask_top(cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *more: str) -> TopWords:
-    words = ("top", "--job", job, "--limit", str(limit), *more)
-    answer: TopWords = cluster.first(lambda host: cluster.ask(host, *words), hosts)
-    return answer
+    """Return the most frequent words from the first host that responds, or all if ``limit`` is 0.
+
+    A long list is returned as a WordList, which supports only iteration and `len`. Callers of
+    `faultline.Cluster` always get an ordinary list.
+    """
+    command = ("top", "--job", job, "--limit", str(limit), *more)
+
+    def ask(host: Host) -> TopWords:
+        if not 0 < limit <= SHORT_LIST:
+            try:
+                with word_stream(cluster, host, *command) as stream:
+                    return cast(TopWords, {**stream.header, "words": WordList(stream.groups)})
+            except HostError as error:
+                if not error.is_outdated:  # older hosts can only send the whole list at once
+                    raise
+        return cast(TopWords, cluster.ask(host, *command))
+
+    return cluster.first(ask, hosts)
 
 
 def table(words: list[tuple[str, int]]) -> Iterator[object]:
+    """Yield the parts of a table of (word, count) pairs."""
+    if len(words) > SHORT_LIST:  # rich lays out only a few thousand rows per second
+        width = max(len("count"), len(f"{max(counts_of(words)):,}"))
+        yield f"{'count':>{width}}  word"
+        for count, group in groups_of(words):
+            yield plain_rows(f"{count:>{width},}  ", group)
+        return
     from faultline.jobs.progress.word_table import word_table  # noqa: PLC0415 - slow to import
 
     yield word_table(words) if words else "No words have been counted."
+
+
+def plain_rows(prefix: str, words: list[str]) -> Verbatim:
+    """Format one line per word, each starting with ``prefix``."""
+    shown = [w if 0 < len(w) <= SHOWN_WORD and w.isprintable() else printable(w) for w in words]
+    return Verbatim(prefix + f"\n{prefix}".join(shown))

@@ -1,0 +1,134 @@
+"""Write a job's words and counts to a file, for `fab top --output`."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from faultline.counts.file_formats import BY_EXTENSION, CSV, TSV, Format
+from faultline.counts.words import Counts, heading, host_states, with_job_state
+from faultline.jobs.state.job_state import facts_of, job_state
+from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.word_stream import WordStream, word_stream
+from provision.inventory.model import Host, Inventory
+from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.formats import plural, sentence
+from provision.reporting.output import BROKEN_PIPE
+from provision.reporting.result import Listener, Result
+from provision.user_files import user_file
+
+STDOUT = "-"
+#: The number of rows that fit below the header in Excel and LibreOffice.
+SPREADSHEET_ROWS = (1 << 20) - 1
+
+
+def export(
+    inventory: Inventory,
+    job: str,
+    limit: int,
+    hosts: Sequence[Host],
+    listener: Listener,
+    *,
+    output: str,
+    repair: bool,
+) -> Result[Counts]:
+    """Write the ``limit`` most frequent words to ``output``, or all words if ``limit`` is 0.
+
+    If the job is not complete, the counts so far are written and the result is marked as failed.
+    Raises CommandError if the words cannot be read or written, leaving an existing file unchanged.
+    """
+    file_format = _check(output, listener)
+    with JobHosts(inventory) as cluster, ExitStack() as stack:
+        # A spinner would be drawn over the rows, or over the output of the next command in a pipe.
+        is_quiet = output == STDOUT and sys.stderr.isatty() and not sys.stdout.seekable()
+        show = stack.enter_context((Listener() if is_quiet else listener).activity(2))
+        show("adding up the counts")
+        name, states = host_states(cluster, job)
+        command = ("top", "--job", name, "--limit", str(limit), *(["--repair"] if repair else []))
+        stream = cluster.first(
+            lambda host: stack.enter_context(word_stream(cluster, host, *command)), hosts
+        )
+        if repair:
+            states = host_states(cluster, name)[1]
+        _write(output, _chunks(stream, file_format, show))
+    answer = with_job_state(stream.header, job_state(name, states))
+    answer |= {"output": output, "rows": stream.rows}
+    # The job may have been updated, or the replica rolled back, since the states were read.
+    digests = {facts["digest"] for facts in facts_of(name, states).values()}
+    answer["complete"] &= stream.header["digest"] in digests
+    if output != STDOUT and listener.is_person:
+        for line in (*heading(answer), f"Wrote {plural(stream.rows, 'word')} to {output}."):
+            listener.say(line)
+    if file_format is CSV and stream.rows > SPREADSHEET_ROWS:
+        listener.warn(
+            f"Most spreadsheets can load only the first {SPREADSHEET_ROWS:,} of these words. Use "
+            "--limit to write fewer."
+        )
+    if reason := _not_final(answer):
+        listener.warn(reason)
+    return Result(answer, failed=reason)
+
+
+def _check(output: str, listener: Listener) -> Format:
+    """Return the format to write. Raises UsageError if ``output`` cannot be used."""
+    if output == STDOUT:
+        if not listener.is_person:
+            raise UsageError("--output - cannot be used with --json or from Python. Name a file.")
+        return TSV
+    if output.endswith("/") or not (file_format := BY_EXTENSION.get(Path(output).suffix.lower())):
+        raise UsageError(
+            f"--output must end in .tsv, .csv or .jsonl, got {output!r}. Use `--output -` to write "
+            "TSV to standard output."
+        )
+    user_file.require_writable(Path(output))
+    return file_format
+
+
+def _chunks(
+    stream: WordStream, file_format: Format, show: Callable[[str], None]
+) -> Iterator[bytes]:
+    yield file_format.header.encode()
+    written = 0
+    for count, words in stream.groups:
+        yield file_format.rows(count, words).encode()
+        written += len(words)
+        show(f"writing: {written:,}/{plural(stream.rows, 'word')}")
+
+
+def _write(output: str, chunks: Iterable[bytes]) -> None:
+    name = "standard output" if output == STDOUT else output
+    outcome = "The output is incomplete." if output == STDOUT else f"Nothing was written to {name}."
+    try:
+        if output == STDOUT:
+            with open(1, "wb", closefd=False) as stdout:  # a spinner replaces sys.stdout
+                stdout.writelines(chunks)
+        else:
+            user_file.write(Path(output), chunks)
+    except HostError as error:
+        raise HostError(error.host, f"{sentence(error.reason)} {outcome}") from error
+    except BrokenPipeError:
+        raise SystemExit(BROKEN_PIPE) from None
+    except OSError as error:
+        raise CommandError(
+            f"Cannot write to {name}: {error.strerror}. Fix the problem or choose another location."
+        ) from error
+
+
+def _not_final(answer: Counts) -> str:
+    """Explain why the counts are not the job's full result, or return "" if they are."""
+    job = answer["job"]
+    if answer["complete"]:
+        return ""
+    if answer["state"] == "complete":
+        return f"Job {job} changed during the export, so the counts may be partial. Try again."
+    if answer["state"] == "incomplete":
+        return (
+            f"Job {job} is incomplete, so the exported counts cover only part of its input. Run "
+            f"`fab status --job {job}` to see what is missing."
+        )
+    return (
+        f"Job {job} has not finished, so the exported counts may be partial. Export them again "
+        f"when `fab status --job {job}` shows that it is complete."
+    )
