@@ -61,7 +61,7 @@ class ColumnReader:
         self._buffer = Buffer(rules)
         self._records: Records | None = None
         self._empty_rows: EmptyRows | None = None
-        self._header: Header | None = None
+        self.header: Header | None = None
         if part:
             self._begin(part, line=1)
 
@@ -76,7 +76,7 @@ class ColumnReader:
 
     def feed(self, piece: bytes) -> list[bytes]:
         values = []
-        while piece and not self._header:
+        while piece and not self.header:
             piece = self._add(piece)
             values += self.flush() if self._buffer.is_due() else []
         for kept in self._empty_rows.feed(piece) if self._empty_rows else [piece]:
@@ -104,15 +104,15 @@ class ColumnReader:
     def finish(self) -> list[bytes]:
         """End the stream. The last record does not need a line ending."""
         values = self.flush(final=True)
-        if self._header and bytes(self._buffer):
-            self._add(self._header.layout.newline.encode())
+        if self.header and bytes(self._buffer):
+            self._add(self.header.layout.newline.encode())
             values += self.flush()
         if bytes(self._buffer):
             raise self._error(_UNCLOSED)
         return values
 
     def _begin(self, part: Part, line: int) -> None:
-        self._header, self._records = part.header, Records(part.header, line, self._fast)
+        self.header, self._records = part.header, Records(part.header, line, self._fast)
         if self._rules >= 4 and part.last:
             self._empty_rows = EmptyRows(part.header.layout)
 
@@ -130,6 +130,10 @@ class Tweets:
 
     def __init__(self, rules: int = 4, column: str = COLUMN, part: Part | None = None) -> None:
         self._reader = ColumnReader(rules, column, part)
+
+    @property
+    def header(self) -> Header | None:
+        return self._reader.header
 
     def feed(self, text: str) -> list[str]:
         return self._words(self._reader.feed(text.encode()))
