@@ -14,6 +14,7 @@ from dataclasses import replace
 from itertools import product
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -21,6 +22,7 @@ from tests.wc.support.cluster import Cluster, eventually
 from wc.backends.api import Commit, Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.cli import top_groups
 from wc.cli.count import count
 from wc.cli.top import top
 from wc.core import config
@@ -276,9 +278,13 @@ def test_a_redis_that_goes_back_in_time_takes_words_and_dots_along(
         process.join()
     # Expect the same sorted set of all, and exact
     ends = []
-    for job in jobs:
+    for job, spec in jobs.items():
         cluster.wait(job)
         ends.append(store(cluster, job).published_top(0))
+        with patch.object(top_groups, "PAGE_WORDS", 2):
+            _, rows, groups = top_groups.top_groups(store(cluster, job), spec, 0)
+            assert [(word, number) for number, words in groups for word in words] == ends[-1]
+            assert rows == len(WORDS)
     assert ends == ends[:1] * 4
     assert dict(ends[0]) == WORDS
 

@@ -1,0 +1,102 @@
+"""Long lists of words survive sorting, transfer and formatting."""
+
+import csv
+import io
+import json
+from collections import Counter
+
+import pandas as pd
+import pytest
+
+from faultline.counts import each_replica
+from faultline.counts.file_formats import CSV, JSON_LINES, TSV
+from faultline.jobs.progress.top_words import ask_top, table
+from faultline.wc_client import local_command
+from faultline.wc_client.hosts import HostError, JobHosts
+from faultline.wc_client.word_stream import WordList
+from provision.connect.contract import CommandFailed, ShellResult
+from provision.reporting.output import json_pieces
+from tests.netns import unique_name, write_inventory
+from wc.core.word_groups import grouped
+from wc.counts import delta, kernel, python_kernel
+
+ODD = ["", '"', '"a"', "a\tb", "\n", "a\r", "\r\n", "\\", "\\n", "nan", "NULL", "007", "é😀", "#"]
+PAIRS = [(word, 9 - number // 3) for number, word in enumerate(ODD)]
+HEADER, GROUP = '{"rows": 2}', '{"count": 1, "words": ["a"]}'
+
+
+def written(file_format, pairs):
+    return file_format.header + "".join(file_format.rows(*group) for group in grouped(pairs))
+
+
+@pytest.mark.parametrize("new_tally", [kernel.new_tally, python_kernel.Tally])
+@pytest.mark.parametrize("limit", [0, 1, 5000, 10**6])
+def test_groups_are_in_the_same_order_as_top(new_tally, limit):
+    # Given many ties, long common prefixes, and words that differ only in trailing NULs
+    urls = [f"https://example.com/{number * number % 30011}" for number in range(16000)]
+    tally = new_tally()
+    assert not list(tally.groups(limit))
+    tally.add(delta.pack(Counter([*ODD, *urls, *("a" + "\0" * n for n in range(30))])))
+    assert list(WordList(tally.groups(limit))) == tally.top(limit)
+
+
+def test_pandas_reads_tsv_back_exactly():
+    file = io.BytesIO(written(TSV, PAIRS).encode())
+    frame = pd.read_csv(file, sep="\t", dtype={"word": str}, na_filter=False)
+    assert list(zip(frame["word"], frame["count"], strict=True)) == PAIRS
+
+
+def test_json_preserves_every_word():
+    pairs = [*PAIRS, ("a\0b", 1)]
+    lines = written(JSON_LINES, pairs).splitlines()
+    assert list(map(json.loads, lines)) == [{"word": word, "count": n} for word, n in pairs]
+    answer = {"words": WordList(grouped(pairs)), "h1": {"words": WordList([])}}
+    assert "".join(json_pieces(answer)) == json.dumps({"words": pairs, "h1": {"words": []}})
+
+
+def test_csv_keeps_formulas_numbers_and_dates_as_text():
+    marked = ["=1+1", "\t=1", "+0000", "-x", "@a", "'tis", "007", "$5", "MARCH1", "true", "#N/A"]
+    plain = ["", "May", "a=1", 'a,"b', "#tag", "h2o", "a\nb"]
+    text = written(CSV, [(word, 1) for word in [*marked, *plain, "\0"]])
+    _, *rows = csv.reader(io.StringIO(text))
+    assert [word for word, _ in rows] == [*(f"'{word}" for word in marked), *plain, "\\x00"]
+
+
+def test_a_long_table_has_one_line_per_word():
+    words = WordList([(1234567, ["", "a\nb"]), (1, list(map(str, range(2000))))])
+    lines = "\n".join(table(words)).splitlines()
+    assert lines[1:4] == ["1,234,567  (empty word)", "1,234,567  a\\nb", "        1  0"]
+    assert len(lines) == 2003
+
+
+def test_replicas_that_differ_are_shown_side_by_side():
+    counts = {"h1": {"a": 2, "b": 2, "c": 0}, "h2": {"a": 1000, "b": 1, "c": 1}}
+    replicas = {host: {"applied": 3, "words": list(one.items())} for host, one in counts.items()}
+    assert list(each_replica.lines(replicas))[2:] == [
+        " 2  1,000  a",
+        " 2      1  b",
+        " 0      1  c",
+    ]
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    document = {"cluster": {"name": unique_name(), "connection": "loopback", "hosts": 1}}
+    with JobHosts(write_inventory(tmp_path / "inventory.toml", document).inventory) as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("lines", [[], [HEADER, GROUP], [HEADER, GROUP, GROUP[:-3]]])
+def test_a_truncated_stream_is_an_error_even_with_exit_code_0(hosts, monkeypatch, lines):
+    monkeypatch.setattr(local_command, "stream", lambda *_: lines)
+    with pytest.raises(HostError):
+        ask_top(hosts, "job", 0, hosts.inventory.hosts)
+
+
+def test_an_older_host_still_lists_all_words(hosts, monkeypatch):
+    def refuse(*_):
+        raise CommandFailed("h1", ShellResult("top", 2, "", "unrecognized arguments: --groups"))
+
+    monkeypatch.setattr(local_command, "stream", refuse)
+    monkeypatch.setattr(hosts, "ask", lambda *_: {"words": PAIRS})
+    assert ask_top(hosts, "job", 0, hosts.inventory.hosts)["words"] == PAIRS
