@@ -54,6 +54,8 @@ REFUSED = {
         ["--input", "{folder}/open.txt", "--encoding-errors", "ignore"],
         "--encoding-errors must be one of strict, replace, got 'ignore'",
     ),
+    "encoding": (["--input", "{folder}/open.txt", "--encoding", "hex"], "a text encoding such as"),
+    "column": (["--input", "{folder}/open.txt", "--column", "a"], "Add --tokenizer tweets-csv"),
     "split size": (
         ["--input", "{folder}/open.txt", "--split-size", "0"],
         "--split-size must be 'auto' or a size between 1B and 1024GiB",
@@ -130,6 +132,27 @@ def test_a_known_name_attaches_if_it_is_the_same_job(cluster: TestCluster, folde
     assert sorted(replaced["words"]) == [["a", 1], ["new", 1], ["one", 1]]
     assert replaced["attached"] is False
     assert cluster.json("start-job", *given)["words"] == replaced["words"]
+
+
+def test_spreadsheet_exports_in_other_encodings(cluster: TestCluster, folder: Path) -> None:
+    # Given Excel's "Unicode text", with a title and an empty row
+    table = "Survey\t\r\ntext\tRéponse\r\nx\tcafé café\r\n\t\r\n"
+    first, second = folder / "a.tsv", folder / "b.tsv"
+    first.write_text(table, "utf-16")
+    given, skipped = ("--input", f"{folder}/*.tsv"), {"title_rows": 1, "empty_rows": 1}
+    # If it is counted as plain text, expect a hint
+    assert "--tokenizer tweets-csv" in cluster.json("start-job", *given)["hint"]
+    # If one column is counted, expect its words and a note about the other rows
+    options = ("--tokenizer", "tweets-csv", "--column", "Réponse", "--encoding", "cp1252")
+    answer = cluster.json("start-job", "--name", "survey", *given, *options)
+    assert (answer["words"], answer["skipped_rows"]) == ([["café", 2]], {str(first): skipped})
+    # If a file is added, expect the job's options to apply, and others to be rejected
+    second.write_text(table, "cp1252")
+    update = ("start-job", "--name", "survey", "--update")
+    assert "--encoding cp1252" in cluster.fab(*update, "--encoding", "cp850", code=2).stderr
+    answer = cluster.json(*update)
+    assert (answer["words"], answer["skipped_rows"]) == ([["café", 4]], {str(second): skipped})
+    assert cluster.json("verify", "--job", "survey")["verdict"] == "valid"
 
 
 def test_another_file_of_the_same_size_and_time(cluster: TestCluster, folder: Path) -> None:

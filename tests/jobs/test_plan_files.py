@@ -12,6 +12,8 @@ import pytest
 
 from faultline.jobs.planning import plan_files
 from faultline.wc_client.hosts import HostError
+from wc.jobs.findings import Findings
+from wc.jobs.reading import Reading
 
 
 def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -42,7 +44,8 @@ def test_it_is_said_how_far_a_plan_is(monkeypatch: pytest.MonkeyPatch) -> None:
         if len(said) == 3:
             enough.set()
 
-    assert plan_files.plan(Cluster(), "/*", "letters", True, report=report) == {"h1": []}  # type: ignore[arg-type]
+    rows = plan_files.plan(Cluster(), "/*", Reading(), True, Findings(), report=report)  # type: ignore[arg-type]
+    assert rows == {"h1": []}
     assert said[:3] == [
         "planning: 1,000 files so far",
         "planning: 2,000 files so far",
@@ -55,7 +58,7 @@ def test_a_disabled_garbage_collector_stays_disabled() -> None:
     cluster.inventory = SimpleNamespace(origins=("h1",))
     gc.disable()
     try:
-        plan_files.plan(cluster, "/*", "letters", True)
+        plan_files.plan(cluster, "/*", Reading(), True, Findings())
         assert not gc.isenabled()
     finally:
         gc.enable()

@@ -19,7 +19,7 @@ from wc.cli.follow import watch
 from wc.core import work_log, worker_files
 from wc.core.config import Config
 from wc.core.files.printable import printable
-from wc.inputs import expand, globs, record_batches, sample, split_reader
+from wc.inputs import csv_check, expand, globs, record_batches, sample, split_reader
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced
@@ -92,7 +92,8 @@ def _findings(cfg: Config, options: argparse.Namespace) -> Answer:
     """Examine the files that a stream received from a watched directory, without planning."""
     folder, findings = JobFolder(cfg.jobs / options.job), Findings()
     if spec := folder.spec():
-        for file in ended.revisable(folder).live:
+        files = ended.revisable(folder).live
+        for file in files if spec.reading.is_csv else files[: csv_check.SEARCHED_FILES]:
             with suppress(OSError, InputError):  # it may have been removed or replaced since
                 expand.inspect(file.path, spec.reading, findings=findings)
     return {"findings": msgspec.to_builtins(findings)}

@@ -17,10 +17,13 @@ def refusal(path: str, content: bytes, reading: Reading, *, is_whole: bool) -> s
     ``content`` is the start of the decompressed file, or all of it if ``is_whole`` is true.
     """
     codec, mark = codec_of(content, reading.encoding)
+    at = _first_invalid(content, codec, is_whole)
+    if at is None and not codec and 0 not in content:  # a fast path for ordinary UTF-8
+        return ""
     text = content.decode(codec or "utf-8", "replace")
     if not mark and (reason := _mismatch(path, content, text, codec)):
         return reason
-    if reading.errors == "strict" and (at := _first_invalid(content, codec, is_whole)) is not None:
+    if reading.errors == "strict" and at is not None:
         return transcoding.invalid(codec, at) if codec else not_utf8(at, content)
     if codec not in WIDE and 0 in content and _first_invalid(content, "", is_whole) is not None:
         return "is not a text file. It contains null bytes and is not valid UTF-8."
@@ -47,7 +50,10 @@ def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
 
 def _first_invalid(content: bytes, codec: str, final: bool) -> int | None:
     try:
-        codecs.getincrementaldecoder(codec or "utf-8")().decode(content, final)
+        if codec:
+            codecs.getincrementaldecoder(codec)().decode(content, final)
+        else:
+            codecs.utf_8_decode(content, "strict", final)
     except UnicodeDecodeError as error:
         return error.start
     return None

@@ -21,6 +21,7 @@ _MARKS = {
     b"\xff\xfe": "utf-16-le",
     b"\xfe\xff": "utf-16-be",
 }
+_ANY_MARK = re.compile(b"|".join(_MARKS))
 MARK_BYTES = max(map(len, _MARKS))
 
 _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
@@ -29,7 +30,7 @@ _STARTS: tuple[tuple[re.Pattern[bytes], Compression], ...] = (
     (re.compile(rb"\xfd7zXZ\x00"), "xz"),
     # A normal frame, or the skippable frame that pzstd writes first.
     (re.compile(rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18"), "zstd"),
-    (re.compile(b"|".join(_MARKS)), "mark"),
+    (_ANY_MARK, "mark"),
 )
 
 
@@ -46,7 +47,5 @@ def codec_of(first: bytes, encoding: str = "") -> tuple[str, int]:
 
     ``first`` is the start of the decompressed file. A mark takes precedence over ``encoding``.
     """
-    for mark, codec in _MARKS.items():
-        if first.startswith(mark):
-            return codec, len(mark)
-    return encoding, 0
+    mark = _ANY_MARK.match(first)
+    return (_MARKS[mark[0]], mark.end()) if mark else (encoding, 0)

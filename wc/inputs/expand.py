@@ -16,7 +16,7 @@ from pathlib import Path
 
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import FILE, is_literal, unescape
-from wc.core.messages import plural
+from wc.core.messages import plural, sentence
 from wc.inputs import beginning, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.expand_url import expand_url
@@ -199,7 +199,7 @@ def failure_reason(path: str, error: OSError) -> str:
     """Explain why a file cannot be read and how to fix it."""
     path = printable(path)
     if not isinstance(error, PermissionError):
-        return f"{path}: {error.strerror}."
+        return f"{path}: {sentence(error.strerror or error)}"
     return (
         f"{path} is not readable by the worker user ({_user()}). "
         "Grant access with `chmod` or `setfacl`."

@@ -9,6 +9,7 @@ from typing import Any
 from wc.core.files.links import is_link, without_secret
 from wc.core.files.printable import printable
 from wc.core.files.user_paths import escape, unescape
+from wc.core.messages import sentence
 from wc.inputs import beginning, globs, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.storage import listing, s3
@@ -67,6 +68,8 @@ def expand_url(
             kind, whole, reason = beginning.examine(url, head, reading, findings)
         except storage.StorageError as error:
             return str(error)
+        except OSError as error:  # for example, there is too little memory to decompress it
+            return f"{printable(url)}: {sentence(error.strerror or error)}"
         if reason:
             return f"{without_secret(url)} {reason}"
         return InputFile(url, size, version, kind, whole)

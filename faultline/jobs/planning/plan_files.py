@@ -54,11 +54,13 @@ def plan(
     is_argument = without_secrets(pattern) == pattern and fits_argument(pattern)
     stdin = None if is_argument else json.dumps(pattern)
     words = ["plan", "--input", "-" if stdin else pattern]
-    # Versions 1 to 3 are planned alike, and older hosts expect the name without the version.
-    reading = reading._replace(tokenizer=re.sub("-[23]$", "", reading.tokenizer))
-    for name, value in reading._asdict().items():
-        if value != Reading._field_defaults[name]:  # older hosts do not have every option
-            words.append(f"--{name}={value}")
+    # Versions 1 to 3 are planned alike, and older hosts expect the name without the version. Those
+    # hosts reject --column and --encoding, which is reported as a need to upgrade.
+    tokenizer = re.sub("-[23]$", "", reading.tokenizer)
+    words += ["--tokenizer", tokenizer]
+    words += [f"--column={reading.column}"] if tokenizer[-1].isdigit() else []
+    words += ["--encoding", reading.encoding] if reading.encoding else []
+    words += ["--errors", reading.errors] if reading.errors != "strict" else []
     words += ["--none-ok"] if none_ok or not shared else []
     words += ["--records", str(records)] if records else []
 
