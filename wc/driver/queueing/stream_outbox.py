@@ -35,7 +35,9 @@ class StreamOutbox(Outbox):
         self._grows = bool(stream.watch) and not self.manifest.revision
         self._arrivals: Arrivals | None = None
         if self._grows and is_own and self.origin == spec.origins[0]:
-            self._arrivals = Arrivals(stream.watch, spec.created, config.jobs / spec.name)
+            self._arrivals = Arrivals(
+                stream.watch, spec.created, config.jobs / spec.name, spec.reading
+            )
             last = max(bitmap.members(self._settled_anywhere()), default=0)
             self._arrivals.begin(self.manifest, last)
         self.injector = Injector(
