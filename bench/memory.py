@@ -62,19 +62,27 @@ def processes_matching(*texts: str) -> list[psutil.Process]:
     return matching
 
 
-def total(processes: Iterable[psutil.Process]) -> int:
-    return sum(map(share, processes))
+def shares(processes: Iterable[psutil.Process]) -> dict[int, int]:
+    """Return each process's memory use in bytes, keyed by process ID."""
+    return {process.pid: share(process) for process in processes}
 
 
 @contextmanager
-def sample(processes: Callable[[], Iterable[psutil.Process]]) -> Iterator[Peak]:
-    """Sample memory use in the background, yielding a Peak that is kept up to date."""
+def sample(
+    processes: Callable[[], Iterable[psutil.Process]], baseline: dict[int, int] | None = None
+) -> Iterator[Peak]:
+    """Sample memory use in the background, yielding a Peak that is kept up to date.
+
+    If ``baseline`` is an earlier result of `shares`, only each process's growth is counted.
+    """
+    before = baseline or {}
     peak, done = Peak(), threading.Event()
 
     def run() -> None:
         while True:
             began = time.thread_time()
-            peak.size = max(peak.size, total(processes()))
+            growth = (size - before.get(pid, 0) for pid, size in shares(processes()).items())
+            peak.size = max(peak.size, sum(size for size in growth if size > 0))
             # Use CPU time, because wall time grows with the load.
             took = time.thread_time() - began
             if done.wait(max(SAMPLE_SECONDS, took * UNDISTURBED / (1 - UNDISTURBED))):

@@ -1,8 +1,9 @@
 """Wait until the replicas have compacted and checkpointed a finished job.
 
 This script runs on a host via `python -c`, and must also work with older checkouts. Its arguments
-are the path to wc.json, the job name and a timeout in seconds. It prints its own CPU time on
-success, or reports the pending work if it times out.
+are the path to wc.json, the job name, a timeout in seconds, and `save` to start the last checkpoint
+or `wait` to leave it to the driver. It prints its own CPU time on success, or reports the pending
+work if it times out.
 """
 
 from __future__ import annotations
@@ -10,7 +11,10 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
+
+from redis import RedisError
 
 from wc.backends.api import Unavailable
 from wc.backends.modes import open_replicas
@@ -21,7 +25,7 @@ from wc.core import config
 POLL_SECONDS = 0.2
 
 
-def work_left(replicas: Sequence[Replica], job: str) -> Iterator[str]:
+def work_left(replicas: Sequence[Replica], job: str, save: bool) -> Iterator[str]:
     """Yield a message for each compaction or checkpoint that has not finished yet.
 
     This assumes that every host with a replica also runs a driver.
@@ -35,16 +39,19 @@ def work_left(replicas: Sequence[Replica], job: str) -> Iterator[str]:
         for replica in replicas:  # Check this last, because compaction creates unsaved changes.
             info = replica.server()
             if info["rdb_changes_since_last_save"] or info["rdb_bgsave_in_progress"]:
+                if save and not info["rdb_bgsave_in_progress"]:
+                    with suppress(RedisError):  # The driver may have just started one.
+                        replica.client.bgsave()
                 yield f"{replica.name} has unsaved changes."
     except Unavailable as error:
         yield str(error)
 
 
 def main() -> None:
-    path, job, limit = sys.argv[1:]
+    path, job, limit, mode = sys.argv[1:]
     replicas = open_replicas(config.load(Path(path)), "driver")
     deadline = time.monotonic() + float(limit)
-    while work := next(work_left(replicas, job), ""):
+    while work := next(work_left(replicas, job, mode == "save"), ""):
         if time.monotonic() > deadline:
             sys.exit(f"The cluster is still busy after {limit} s. {work}")
         time.sleep(POLL_SECONDS)

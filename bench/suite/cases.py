@@ -6,11 +6,13 @@ case gets fewer runs if its first run takes longer than SLOW_SECONDS.
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import statistics
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from bench.harness import machine
@@ -51,7 +53,8 @@ class Row:
     """The measurements for a benchmark case, with one list entry per run.
 
     ``memory``, ``redis`` and ``disk`` are in bytes. ``redis`` and ``disk`` are measured after the
-    run and summed over all hosts. ``more`` contains additional timings, keyed by name.
+    run and summed over all hosts. ``more`` contains additional timings, keyed by name. ``cpu`` is
+    the CPU time used while the command ran, in seconds.
     """
 
     system: str
@@ -59,6 +62,7 @@ class Row:
     size: int
     files: int
     seconds: list[float] = field(default_factory=list)
+    cpu: list[float] = field(default_factory=list)
     memory: list[int] = field(default_factory=list)
     redis: list[int] = field(default_factory=list)
     disk: list[int] = field(default_factory=list)
@@ -99,6 +103,14 @@ class Section:
     slow_seconds: float = SLOW_SECONDS
 
 
+def first_then(
+    first: Callable[[], RunResult], later: Callable[[], RunResult]
+) -> Callable[[], RunResult]:
+    """Return a function for a case whose first run measures or checks more than its later runs."""
+    calls = itertools.chain([first], itertools.repeat(later))
+    return partial(next, (call() for call in calls))
+
+
 def measure(
     title: str,
     cases: Sequence[Case],
@@ -127,6 +139,7 @@ def _add(row: Row, result: RunResult, unchecked: bool) -> None:
         row.error = result.error
         return
     row.seconds.append(result.seconds)
+    row.cpu.append(result.processor_seconds)
     row.size = result.size or row.size
     if result.memory:
         row.memory.append(result.memory)

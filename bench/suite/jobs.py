@@ -14,7 +14,7 @@ import re
 import shlex
 import subprocess
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -22,10 +22,10 @@ from typing import Any
 import psutil
 
 from bench.harness import Bench, cluster, folder, processor_seconds
-from bench.memory import processes_matching, sample, tree
+from bench.memory import processes_matching, sample, shares, tree
 from bench.peers.answer import TOP, answer
 from bench.suite.cases import CPU, IDLE, INVALID, VERIFY
-from bench.suite.corpora import Corpus
+from bench.suite.corpora import TWEETS, Corpus
 from bench.suite.systems import LIMIT_SECONDS, SHOWN, RunResult, lines_digest, time_command
 from provision.connect.contract import ConnectorError
 from provision.connect.factory import connect
@@ -86,23 +86,30 @@ class Jobs:
         how long after submission the counts were replicated and summed, and how long it took until
         every replica had published them.
         """
-        command = ["start-job", "--input", corpus.pattern, *words]
-        return self._run(command, self._collect, memory=memory)
+        return self._run([*_start_job(corpus), *words], self._collect, memory=memory)
 
-    def count_only(self, corpus: Corpus) -> RunResult:
-        """Measure the time and memory used by `fab start-job`, checking only its exit code."""
-        return self._run(["start-job", "--input", corpus.pattern], lambda *_: None, memory=True)
+    def count_only(self, corpus: Corpus, *, memory: bool = False) -> RunResult:
+        """Time `fab start-job`, checking only its exit code."""
+        return self._run(_start_job(corpus), lambda *_: None, memory=memory)
 
-    def count_until_idle(self, corpus: Corpus, *, verify: bool) -> RunResult:
+    def export(self, corpus: Corpus, output: Path, *, memory: bool) -> RunResult:
+        """Time `fab top --output` on a job that has just finished, and measure its extra memory."""
+        setup = [_start_job(corpus), ["checkpoint"]]
+        return self._run(["top", f"--output={output}"], lambda *_: None, memory=memory, setup=setup)
+
+    def count_until_idle(
+        self, corpus: Corpus, *, verify: bool, save_now: bool = False
+    ) -> RunResult:
         """Count a corpus and keep measuring memory and CPU time until the cluster is idle.
 
         The total elapsed time and the CPU time are stored in the result's ``more`` field. If
-        ``verify`` is set, the duration of `fab verify` is stored there too.
+        ``verify`` is set, the duration of `fab verify` is stored there too. ``save_now`` starts the
+        final checkpoint as soon as compaction is done, instead of waiting until it is due.
         """
 
         def collect(result: RunResult, out: str) -> None:
             name = COMPLETE.search(out)
-            more = self._await_idle(result, name[1]) if name else {}
+            more = self._await_idle(result, name[1], save_now) if name else {}
             self._collect(result, out)
             if verify and not result.error:
                 began = time.perf_counter()
@@ -112,16 +119,17 @@ class Jobs:
                 result.error = errors.get(answer.get("verdict"), f"fab verify: {answer}"[:SHOWN])
             result.more = more
 
-        return self._run(["start-job", "--input", corpus.pattern], collect, memory=True)
+        return self._run(_start_job(corpus), collect, memory=True)
 
-    def _await_idle(self, result: RunResult, name: str) -> dict[str, float]:
+    def _await_idle(self, result: RunResult, name: str, save_now: bool) -> dict[str, float]:
         """Wait for the cluster to become idle and return the elapsed time and CPU time.
 
         This also records memory and disk usage in ``result``.
         """
         began, used = time.perf_counter(), processor_seconds()
         with sample(self._processes()) as peak:
-            waiter = float(self._python(WAITER, name, str(LIMIT_SECONDS)))
+            mode = "save" if save_now else "wait"
+            waiter = float(self._python(WAITER, name, str(LIMIT_SECONDS), mode))
             more = {
                 IDLE: result.seconds + time.perf_counter() - began,
                 CPU: result.processor_seconds + processor_seconds() - used - waiter,
@@ -145,17 +153,29 @@ class Jobs:
             return self._run(command, collect)
 
     def _run(
-        self, words: list[str], collect: Callable[[RunResult, str], None], *, memory: bool = False
+        self,
+        words: list[str],
+        collect: Callable[[RunResult, str], None],
+        *,
+        memory: bool = False,
+        setup: Sequence[list[str]] = (),
     ) -> RunResult:
-        """Run a `fab` command on an empty cluster, then call ``collect`` to fill in the result."""
+        """Run a `fab` command on an empty cluster, then call ``collect`` to fill in the result.
+
+        The commands in ``setup`` run first, and their time and memory are not counted.
+        """
         try:
             if not self._fresh:
                 self.reset()
             self._fresh = False
+            for command in setup:
+                self._bench.fab(*command)
+            processes = self._processes()
             result, out = time_command(
                 self._bench.command(*words),
                 memory=memory,
-                other_processes=self._processes(),
+                other_processes=processes,
+                baseline=shares(processes()) if setup else None,
                 **self._bench.popen_options,
             )
             collect(result, out)
@@ -206,6 +226,11 @@ class Jobs:
         folders = [self._inventory.folder(host) for host in self._inventory.hosts]
         supervisors = processes_matching(*(f"/supervisord -c {folder}/etc/" for folder in folders))
         return lambda: [process for top in supervisors for process in tree(top.pid)]
+
+
+def _start_job(corpus: Corpus) -> list[str]:
+    options = ["--tokenizer", "tweets-csv"] if corpus.kind == TWEETS else []
+    return ["start-job", "--input", corpus.pattern, *options]
 
 
 def _await_start(processes: list[psutil.Process]) -> None:

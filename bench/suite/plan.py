@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from bench.harness import REPOSITORY
 from bench.suite import jobs, systems
@@ -46,10 +47,10 @@ class Plan:
         """The checkouts to compare, keyed by their label prefix in the report."""
         return {"": REPOSITORY, **({BEFORE: self.before} if self.before else {})}
 
-    def clusters(self, hosts: int) -> dict[str, Jobs]:
+    def clusters(self, hosts: int, **options: Any) -> dict[str, Jobs]:
         """Provision one cluster per checkout, with the default number of workers."""
         return {
-            prefix: self.opened.enter_context(jobs.replicas(hosts, folder=code))
+            prefix: self.opened.enter_context(jobs.replicas(hosts, folder=code, **options))
             for prefix, code in self.checkouts.items()
         }
 

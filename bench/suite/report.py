@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import statistics
 from collections.abc import Iterable
 
 from bench.harness import ratios
+from bench.sections.kernels import FIRST
 from bench.suite.cases import BEFORE, CPU, IDLE, OURS, VERIFY, Row, Section, Table
 from bench.suite.jobs import COUNTED, PUBLISHED
-from bench.suite.kernels import FIRST
 from bench.suite.systems import ALL
 
 KERNEL = ALL["kernel"].title
@@ -16,6 +17,11 @@ DEFAULT_INTRODUCTION = (
     "other systems use two processes or threads."
 )
 INTRODUCTION = {
+    "databases": f"{DEFAULT_INTRODUCTION} faultline has three replicas. Times are medians, and a "
+    "ratio above 1 means that faultline is faster. CPU time covers the whole machine except the "
+    "benchmark script. The first run also measures memory (the peak combined PSS), continues until "
+    "every replica has compacted and saved its data, and is verified. For faultline's export, "
+    "memory is what the command adds to the running cluster.",
     "histories": "A single process reads a simulated register history from a file and checks it. "
     "Times include process startup. The invalid history contains one stale read.",
     "kernel": "All cases use a single thread. The kernels and Counter each count in-memory data in "
@@ -28,10 +34,10 @@ INTRODUCTION = {
     "is the total across all servers after the job. Generated words are 7 characters long and "
     "equally frequent, which is the worst case because repeats are as far apart as possible.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
-    "`compact_after = 0`. All inputs are hard links to the same 100 cached text files. "
-    "The largest corpus repeats each file ten times, so it has no new words. On each job's first "
-    "run, measurement continues until the cluster is idle, meaning that every replica has "
-    "compacted and saved its data. CPU time covers the whole machine except the benchmark script. "
+    "`compact_after = 0`. Each input is a prefix of the same text, whose vocabulary keeps "
+    "growing. On each job's first run, measurement continues until the cluster is idle, meaning "
+    "that every replica has compacted and saved its data. "
+    "CPU time covers the whole machine except the benchmark script. "
     "Memory is the peak combined PSS of all processes. Sampling it uses at most 5% of a core. "
     "Disk usage across all hosts and the time for `fab verify` are measured afterwards.",
 }
@@ -57,8 +63,10 @@ def heading(section: Section) -> str:
 
 def markdown(section: Section) -> str:
     parts = [INTRODUCTION.get(section.name, DEFAULT_INTRODUCTION), heading(section)]
-    for table in section.tables:
-        parts += [f"**{table.title}**", rows(table)]
+    if section.name == "databases":
+        parts.append(workloads(section.tables))
+    else:
+        parts += [f"**{table.title}**\n\n{rows(table)}" for table in section.tables]
     parts += ["\n".join(f"- {note}" for note in section.notes)] if section.notes else []
     answers = any(row.answer for table in section.tables for row in table.rows)
     if section.wrong:
@@ -73,6 +81,24 @@ def rows(table: Table) -> str:
     lines = [_cells(row, table) for row in table.rows]
     names = [name for name in max(lines, key=len) if any(line.get(name) for line in lines)]
     return _markdown(names, [[line.get(name) or "-" for name in names] for line in lines])
+
+
+def workloads(tables: Iterable[Table]) -> str:
+    """Format several workloads as one table, with a line for each system."""
+    head = ["work", "system", "median (s)", "min to max", "ratio", "CPU (s)"]
+    head += ["CPU until idle (s)", "memory (MB)", "verify (s)"]
+    lines = []
+    for table in tables:
+        words = next((row.answer["distinct"] for row in table.rows if row.answer), 0)
+        work = f"{table.title}, {words:,} distinct words" if words else table.title
+        for row in table.rows:
+            cells = _cells(row, table)
+            cells["CPU until idle (s)"] = cells.get(TIMINGS[CPU], "")
+            cells["CPU (s)"] = _shown(statistics.median(row.cpu)) if row.cpu else ""
+            if row.system == table.base:
+                cells |= {"work": work, "ratio": ""}
+            lines.append([cells.get(name, "") for name in head])
+    return _markdown(head, lines)
 
 
 def _cells(row: Row, table: Table) -> dict[str, str]:

@@ -14,7 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -109,12 +109,16 @@ def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
 
 def run(peer: Peer, corpus: Corpus, workers: int = 2, *, memory: bool = False) -> RunResult:
     """Run a competing system on a corpus. Failures are recorded in the result, not raised."""
-    command = [sys.executable, str(PEERS / f"{peer.script}.py"), "--workers", str(workers)]
+    return run_script(peer, f"--workers={workers}", f"@{corpus.listing}", memory=memory)
+
+
+def run_script(peer: Peer, *arguments: str, memory: bool = False) -> RunResult:
+    """Time a peer's script, and parse its answer if it prints one."""
+    command = [sys.executable, str(PEERS / f"{peer.script}.py"), *arguments]
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-    command.append(f"@{corpus.listing}")
     # The processes that Dask and Spark start import modules from the working directory.
     result, out = time_command(command, memory=memory, env=environment, cwd=PEERS)
-    if not result.error:
+    if out.strip() and not result.error:
         result.answer = json.loads(out.splitlines()[-1])
     return result
 
@@ -157,12 +161,14 @@ def time_command(
     *,
     memory: bool = False,
     other_processes: Callable[[], list[psutil.Process]] = list,
+    baseline: dict[int, int] | None = None,
     **options: Any,
 ) -> tuple[RunResult, str]:
     """Time a command and return the measurements and its standard output.
 
     If ``memory`` is set, also measure the memory used by its process tree and by any supporting
-    processes that ``other_processes`` returns. Remaining options are passed to Popen.
+    processes that ``other_processes`` returns, beyond their ``baseline``. Remaining options are
+    passed to Popen.
     """
     began, used = time.perf_counter(), processor_seconds()
     process = subprocess.Popen(
@@ -173,18 +179,15 @@ def time_command(
         start_new_session=True,
         **options,
     )
-    peak = Peak()
-    try:
-        if memory:
-            with sample(lambda: tree(process.pid) + other_processes()) as peak:
-                out, err = process.communicate(timeout=LIMIT_SECONDS)
-        else:
+    sampler = sample(lambda: tree(process.pid) + other_processes(), baseline)
+    with sampler if memory else nullcontext(Peak()) as peak:
+        try:
             out, err = process.communicate(timeout=LIMIT_SECONDS)
-    except subprocess.TimeoutExpired:
-        out, err = "", f"Timed out after {LIMIT_SECONDS:g} s."
-    finally:
-        seconds = time.perf_counter() - began
-        _kill_tree(process)
+        except subprocess.TimeoutExpired:
+            out, err = "", f"Timed out after {LIMIT_SECONDS:g} s."
+        finally:
+            seconds = time.perf_counter() - began
+            _kill_tree(process)
     if process.returncode != 0:
         return RunResult(seconds, error=" ".join(err.split())[-SHOWN:] or "no error output"), out
     return RunResult(seconds, memory=peak.size, processor_seconds=processor_seconds() - used), out

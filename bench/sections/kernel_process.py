@@ -1,6 +1,6 @@
 """Benchmark in-memory word counting or merging for one file, and print the result as JSON.
 
-    PYTHONPATH=CHECKOUT python bench/suite/kernel_process.py count|fold WHAT FILE [TOKENIZER]
+    PYTHONPATH=CHECKOUT python bench/sections/kernel_process.py count|fold WHAT FILE [TOKENIZER]
 
 WHAT is `c_kernel` or `python_kernel` to use a kernel from CHECKOUT, or `bytes` or `text` to use a
 Counter with bytes.split() or str.split().
@@ -24,24 +24,6 @@ from typing import Any
 from bench.peers.answer import TOP, answer, answer_of
 
 PIECE_BYTES = 1 << 16
-COLUMNS = (
-    "tweet_id",
-    "author_id",
-    "inbound",
-    "created_at",
-    "text",
-    "response_tweet_id",
-    "in_response_to_tweet_id",
-)
-
-
-def tweets(data: bytes) -> bytes:
-    """Convert text to CSV, with one tweet of about 140 bytes per row."""
-    words = data.decode(errors="ignore").replace('"', '""').split()
-    rows = [" ".join(words[start : start + 20]) for start in range(0, len(words), 20)]
-    lines = [",".join(COLUMNS)]
-    lines += [f'{n},{n % 997},True,2017-10-31 22:10:47,"{row}",,' for n, row in enumerate(rows)]
-    return "\n".join(lines).encode() + b"\n"
 
 
 def time_two_runs(work: Callable[[], Any]) -> tuple[dict[str, float], Any]:
@@ -79,8 +61,6 @@ def kernel(verb: str, name: str, data: bytes, tokenizer: str) -> dict[str, Any]:
 def main() -> None:
     verb, kind, path, *tokenizer = sys.argv[1:]
     data = Path(path).read_bytes()
-    if tokenizer == ["tweets-csv"]:
-        data = tweets(data)
     if kind in ("bytes", "text"):
         figures = counter(kind, data)
     else:

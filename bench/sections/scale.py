@@ -1,25 +1,24 @@
 """Measure how a job scales with the input size and the number of hosts.
 
-Every corpus consists of hard links to the same set of files. Only one cluster exists at a time, and
-it is stopped while other systems are being measured.
+Every corpus is a prefix of the same text, whose vocabulary keeps growing. Only one cluster exists
+at a time, and it is stopped while other systems are being measured.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 
 from bench.harness import folder
 from bench.suite import corpora, jobs, systems
-from bench.suite.cases import CPU, OURS, Case, Table
-from bench.suite.corpora import Corpus
+from bench.suite.cases import CPU, OURS, Case, Table, first_then
+from bench.suite.corpora import GROWING, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan
 from bench.suite.systems import Peer, RunResult
 
 #: The default for --peers in this section.
-PEERS = ["duckdb", "kernel"]
-#: File counts for the source text, for each step of the size sweep, and for the host sweep.
+PEERS = ["duckdb", "clickhouse", "kernel"]
+#: File counts for --megabytes of text, for each step of the size sweep, and for the host sweep.
 TEXT_FILES, SIZE_FILES, HOSTS_FILES = 100, (10, 100, 1000), 30
 HOSTS = (3, 6, 12)
 #: The maximum number of runs per case, and the threshold for a slow case. Both are low to save
@@ -31,7 +30,7 @@ REDIS = {"compact_after": 0}
 
 def scale(plan: Plan) -> list[Table]:
     plan.runs, plan.slow_seconds = min(plan.runs, MAX_RUNS), SLOW_SECONDS
-    text = plan.corpus(TEXT_FILES, plan.total // TEXT_FILES)
+    text = plan.corpus(max(SIZE_FILES), plan.total // TEXT_FILES, GROWING)
     *texts, small = (
         corpora.linked(text, files, plan.opened.enter_context(folder()))
         for files in (*SIZE_FILES, HOSTS_FILES)
@@ -46,9 +45,10 @@ def scale(plan: Plan) -> list[Table]:
                     ours = _job(system, cluster, one, one.size / MB, verify=True)
                     _measure(plan, sizes, [ours, *(_peer(peer, one) for peer in peers)])
                 _measure(plan, hosts, [_job(system, cluster, small, number, verify=False)])
-    totals = {row.at: row.answer["total"] for row in sizes.rows if row.answer}
+    answers = {row.at: row.answer for row in sizes.rows if row.answer}
     plan.notes += [
-        f"The {at:,.0f} MB corpus contains {total:,} words." for at, total in totals.items()
+        f"The {at:,.0f} MB corpus has {words['total']:,} words ({words['distinct']:,} distinct)."
+        for at, words in answers.items()
     ]
     return [sizes, hosts]
 
@@ -61,13 +61,11 @@ def _measure(plan: Plan, table: Table, cases: list[Case]) -> None:
 
 def _job(system: str, cluster: Jobs, text: Corpus, at: float, *, verify: bool) -> Case:
     """Return a case that runs a job. Only the first run waits for the cluster to become idle."""
-
-    def runs() -> Iterator[RunResult]:
-        yield cluster.count_until_idle(text, verify=verify)
-        while True:
-            yield cluster.count_only(text)
-
-    return Case(system, partial(next, runs()), text.size, text.files, at)
+    call = first_then(
+        partial(cluster.count_until_idle, text, verify=verify),
+        partial(cluster.count_only, text, memory=True),
+    )
+    return Case(system, call, text.size, text.files, at)
 
 
 def _peer(peer: Peer, text: Corpus) -> Case:

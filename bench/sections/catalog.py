@@ -12,7 +12,8 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.suite import growth, histories, kernels, scale, systems
+from bench.sections import databases, growth, histories, kernels, scale
+from bench.suite import systems
 from bench.suite.cases import (
     BEFORE,
     OURS,
@@ -22,7 +23,7 @@ from bench.suite.cases import (
     disagreements,
     load_average,
 )
-from bench.suite.corpora import EQUAL, ZIPF, Corpus
+from bench.suite.corpora import EQUAL, MIXED, ZIPF, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan, job, peer, replicas
 from bench.suite.systems import ALL, RunResult
@@ -136,7 +137,8 @@ def commands(plan: Plan) -> list[Table]:
 
 def kernel(plan: Plan) -> list[Table]:
     sizes = [min(plan.total, 100 * MB), min(plan.total // 10, 10 * MB)]
-    texts = [plan.corpus(1, size) for size in sizes] + [plan.corpus(1, sizes[0], ZIPF)]
+    texts = [plan.corpus(1, size) for size in sizes]
+    texts += [plan.corpus(1, sizes[0], kind) for kind in (ZIPF, MIXED)]
     tables = [plan.measure(kernels.title(text), kernels.counting(plan, text)) for text in texts]
     words = [next(row.answer["distinct"] for row in table.rows if row.answer) for table in tables]
     plan.notes += [
@@ -159,6 +161,7 @@ END_TO_END: dict[str, Callable[[Plan], list[Table]]] = {
     "commands": commands,
 }
 SECTIONS = {
+    "databases": databases.databases,
     **END_TO_END,
     "sort": sort,
     "kernel": kernel,

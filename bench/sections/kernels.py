@@ -1,7 +1,7 @@
 """Benchmark single-threaded counting and merging.
 
 The C kernel, the Python kernel and Counter each count in-memory data in a separate process (see
-bench/suite/kernel_process.py). `wc -w` (in a UTF-8 locale), DuckDB and Polars read the same data
+bench/sections/kernel_process.py). `wc -w` (in a UTF-8 locale), DuckDB and Polars read the same data
 from a file, and their times include process startup.
 """
 
@@ -12,12 +12,13 @@ import os
 import subprocess
 import sys
 import time
+from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY
 from bench.suite import systems
 from bench.suite.cases import Case, Table
-from bench.suite.corpora import ZIPF, Corpus
+from bench.suite.corpora import MIXED, REAL, TWEETS, ZIPF, Corpus
 from bench.suite.plan import Plan
 from bench.suite.systems import SHOWN, RunResult
 from wc.text.tokenizers import TOKENIZERS
@@ -25,7 +26,7 @@ from wc.text.tokenizers import TOKENIZERS
 COMPILED, PLAIN = "compiled kernel", "plain kernel"
 COUNTER, TEXT_COUNTER, WC = "Counter(bytes.split())", "Counter(text.split())", "wc -w"
 KERNELS = {COMPILED: "c_kernel", PLAIN: "python_kernel"}
-COUNTERS = {COUNTER: "bytes", TEXT_COUNTER: "text"}
+TEXTS = {REAL: "real text", ZIPF: "Zipf", MIXED: "mixed scripts and Unicode spaces"}
 FIRST = "just before"
 FOLDING = "folding"
 #: The peers included in this section. Each reads from a file and uses one thread.
@@ -48,36 +49,37 @@ def kernels(plan: Plan) -> list[tuple[str, str, Path]]:
 
 
 def title(corpus: Corpus) -> str:
-    return f"{corpus.size / 1e6:.3g} MB, {'Zipf' if corpus.kind == ZIPF else 'real text'}"
+    return f"{corpus.size / 1e6:.3g} MB, {TEXTS[corpus.kind]}"
 
 
 def counting(plan: Plan, corpus: Corpus) -> list[Case]:
     """Return the counting benchmarks for a single-file corpus."""
+    mixed = corpus.kind == MIXED
+    # Jobs normalize their words, which matters for text that is not ASCII.
+    tokenizer = "whitespace-3" if mixed else ""
     calls = {
-        name: lambda module=module, folder=folder: _process(folder, "count", module, corpus)
+        name: partial(_process, folder, "count", module, corpus, tokenizer)
         for name, module, folder in kernels(plan)
     }
-    for name, kind in COUNTERS.items():
-        calls[name] = lambda kind=kind: _process(REPOSITORY, "count", kind, corpus)
-    calls[WC] = lambda: _wc(corpus)
-    for name in FROM_FILES:
-        if name in plan.peers:
-            peer = plan.peers[name]
-            calls[peer.title] = lambda peer=peer: systems.run(peer, corpus, 1)
+    calls[TEXT_COUNTER] = partial(_process, REPOSITORY, "count", "text", corpus)
+    calls[WC] = partial(_wc, corpus)
+    if not mixed:  # These systems only split on ASCII whitespace.
+        calls[COUNTER] = partial(_process, REPOSITORY, "count", "bytes", corpus)
+        for peer in filter(None, map(plan.peers.get, FROM_FILES)):
+            calls[peer.title] = partial(systems.run, peer, corpus, 1)
     return [Case(name, call, corpus.size, unchecked=name == WC) for name, call in calls.items()]
 
 
 def tokenizing(plan: Plan, corpus: Corpus) -> list[Case]:
     """Return a benchmark for each tokenizer on a single-file corpus.
 
-    For the tweets-csv tokenizer, the file is first converted to tweets.
+    The tweets-csv tokenizer gets a CSV file of the same size instead.
     """
+    tweets = plan.corpus(1, corpus.size, TWEETS)
     return [
         Case(
             f"{name}, {title}",
-            lambda module=module, folder=folder, name=name: _process(
-                folder, "count", module, corpus, name
-            ),
+            partial(_process, folder, "count", module, tweets if "csv" in name else corpus, name),
             corpus.size,
             unchecked=True,
         )
