@@ -89,6 +89,8 @@ def _likeness(header: Header, column: str) -> _Likeness:
 
 def _check_titles(text: str, header: Header, rows: list[str], column: str) -> None:
     """Raise BadRecord unless the header is wider than the rows above and matches the row below."""
+    if any(row.startswith("```") for row in rows[: header.titles]):  # its end would be a record
+        raise BadRecord("The table is in a Markdown code block. Delete the lines around the table.")
     layout = header.layout
     cells = [layout.fields(row.rstrip("\r\n") + layout.line_end) for row in rows]
     above, below = cells[: header.titles], cells[header.titles + 1 :]

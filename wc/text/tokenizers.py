@@ -16,7 +16,7 @@ Version 2 normalizes words to NFC, so both ways of writing é count as the same 
 
 Versions 1 and 2 use the running Python's Unicode tables. Version 3 is the same as version 2, but is
 pinned to Unicode 14.0 (wc/text/unicode_14.py), so newer characters are never letters or accents.
-Version 4 changes only tweets-csv, which skips title rows and empty rows at the end of a file.
+Only tweets-csv has a version 4, which skips title rows and empty rows at the end of a file.
 
 A word that spans chunks is collected as fragments and joined once, which avoids quadratic time.
 Words cannot be longer than LONGEST_WORD (wc/text/word_limit.py). Newlines are not translated. In
@@ -273,8 +273,6 @@ TOKENIZERS = {
         Tokenizer("whitespace-3", True, lambda: _Composed(_Unmarked(), 3)),
         Tokenizer("letters-3", True, lambda: _Composed(_KnownLetters(), 3)),
         Tokenizer("tweets-csv-3", False, lambda: _Composed(Tweets(3), 3)),
-        Tokenizer("whitespace-4", True, lambda: _Composed(_Unmarked(), 4)),
-        Tokenizer("letters-4", True, lambda: _Composed(_KnownLetters(), 4)),
         Tokenizer("tweets-csv-4", False, lambda: _Composed(Tweets(4), 4)),
     )
 }

@@ -26,13 +26,11 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from wc.text import csv_header, csv_titles
-from wc.text.csv_buffer import LONGEST_RECORD, Buffer
+from wc.text.csv_buffer import Buffer
 from wc.text.csv_empty_rows import EmptyRows
 from wc.text.csv_header import COLUMN, BadRecord, Header
 from wc.text.csv_records import FastPath, Records, bad_record
 from wc.text.utf8_stream import BadEncoding
-
-__all__ = ["LONGEST_RECORD", "ColumnReader", "Part", "Tweets", "read_header"]
 
 _UNCLOSED = "is missing a closing quote."
 

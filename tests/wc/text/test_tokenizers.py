@@ -54,8 +54,6 @@ def test_names():
         "whitespace-3": True,
         "letters-3": True,
         "tweets-csv-3": False,
-        "whitespace-4": True,
-        "letters-4": True,
         "tweets-csv-4": False,
     }
     with pytest.raises(ValueError, match=r"tokenizer 'words'.* whitespace, letters, tweets-csv\.$"):

@@ -14,8 +14,9 @@ from wc.counts import kernel
 from wc.inputs.expand import expand
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
+from wc.jobs.reading import Reading
 from wc.jobs.spec import JobSpec
-from wc.text import tweets_csv
+from wc.text.csv_buffer import LONGEST_RECORD
 from wc.text.word_limit import LONGEST_WORD
 from wc.worker import count_split
 from wc.worker.count_split import Failure
@@ -25,7 +26,7 @@ MIB = 1 << 20
 
 def count(path: Path, tokenizer: str = "whitespace", errors: str = "strict") -> list[object]:
     """What comes of each split of a file."""
-    manifest = Manifest(4 * MIB, expand(str(path), tokenizer))
+    manifest = Manifest(4 * MIB, expand(str(path), Reading(tokenizer)))
     spec = JobSpec("job", "", tokenizer, errors, 4 * MIB, 1, ("h1",), True, 0.0)
 
     def count_one(seq: int, split: Split) -> object:
@@ -59,8 +60,8 @@ def test_a_word_that_is_too_long_fails_the_split_it_begins_in(tmp_path: Path, er
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (b"x" * (2 * tweets_csv.LONGEST_RECORD), "on line 1) is longer than"),
-        (b"text\na\n" + b"x" * (LONGEST_WORD + 1), "Record 3 contains a word longer than 4 MiB"),
+        (b"x" * (4 * LONGEST_RECORD + 1), "on line 1) is longer than"),
+        (b"text\na\n" + b"x" * (LONGEST_WORD + 1), "line 3) contains a word longer than 4 MiB"),
     ],
 )
 def test_a_record_that_is_too_long(tmp_path: Path, content: bytes, reason: str) -> None:
