@@ -46,6 +46,11 @@ def export(
         show = stack.enter_context((Listener() if is_quiet else listener).activity(2))
         show("adding up the counts")
         name, states = host_states(cluster, job)
+        if cluster.first(lambda host: cluster.ask(host, "job", "--job", name), hosts).get("tasks"):
+            raise UsageError(
+                f"Job {name} is a map-reduce job, so its results are in its output directory. Use "
+                "--job to choose a word count."
+            )
         command = ("top", "--job", name, "--limit", str(limit), *(["--repair"] if repair else []))
         stream = cluster.first(
             lambda host: stack.enter_context(word_stream(cluster, host, *command)), hosts
