@@ -6,6 +6,7 @@ disks and into Redis is what the new version must read.
 
 from __future__ import annotations
 
+import gzip
 import pwd
 import subprocess
 from collections import Counter
@@ -31,6 +32,7 @@ from tests.end_to_end.support import (
 from tests.large import large
 from tests.machine import skip
 from tests.netns import CHECKOUT, TestCluster, netns_cluster
+from tests.wc.support import csv_truth
 from wc.backends.redis.keys import JobKeys
 
 pytestmark = pytest.mark.cluster
@@ -39,6 +41,8 @@ FINISHED, UNFINISHED, REFUSED = "finished", "unfinished", "refused"
 FEW = 3
 #: Copies of its text in a later file. Slowed workers commit all of one copy in half a second.
 COPIES = 60
+#: A CSV file that is larger than a split.
+TWEETS = b"id,text\n" + b'1,"green  tea\n2,""hot"""\n3,\n' * 1000
 
 
 def old_commits() -> list[object]:
@@ -118,6 +122,10 @@ def test_upgrade_in_the_middle_of_a_job(
         (inputs[REFUSED] / "0.txt").write_bytes(b"planning reads the beginning " * 2000 + b"\xff")
         (inputs[REFUSED] / "1.txt").write_bytes(b"words that are counted")
         count(old, REFUSED, inputs[REFUSED], code=1)
+        # ... and a CSV job
+        (tweets := folder / "tweets").mkdir(mode=0o755)
+        (tweets / "0.csv").write_bytes(TWEETS)
+        count(old, "tweets", tweets, "--tokenizer", "tweets-csv")
         # ... and the other of the two in the middle of a revision, its workers slowed: a base, a
         # retracted dot inside it, deltas, claims, and a fault in force
         (inputs[UNFINISHED] / "0.txt").unlink()
@@ -133,6 +141,7 @@ def test_upgrade_in_the_middle_of_a_job(
         environment = (old.folder("h1") / "env").resolve()
         with stopped(slow):
             assert not job_files(old, UNFINISHED, "outcome.json")
+            queue_more_tweets(old, tweets)
             # If the new version provisions
             new.fab("provision")
         # Expect it to have put its own code in place, to have nothing more to do, and to know the
@@ -167,6 +176,7 @@ def test_upgrade_in_the_middle_of_a_job(
             assert answer["complete"]
             assert same(count_of(answer), texts(inputs[job]))
             assert new.json("verify", "--job", job)["verdict"] == "valid"
+        finish_tweets(new, tweets)
         # If it is all removed, by the new version
         new.fab("destroy", "--yes")
         # Expect nothing to be left of what the old one made
@@ -175,8 +185,26 @@ def test_upgrade_in_the_middle_of_a_job(
         assert not [user for user in pwd.getpwall() if user.pw_name.startswith(f"fl-{new.name}")]
 
 
-def count(cluster: TestCluster, job: str, folder: Path, code: int = 0) -> None:
+def queue_more_tweets(old: TestCluster, folder: Path) -> None:
+    """Leave two files for the new workers. One ends with an empty row, which old jobs count."""
+    (folder / "1.csv").write_bytes(TWEETS)
+    (folder / "2.csv.gz").write_bytes(gzip.compress(TWEETS + b",\n"))
+    old.fab("start-job", "--update", "--name", "tweets", "--no-wait")
+
+
+def finish_tweets(new: TestCluster, folder: Path) -> None:
+    """Expect the CSV job to finish under its original rules, and to accept another file."""
+    words = csv_truth.words(TWEETS) or []
+    answer = new.json("start-job", "--name", "tweets", "--top", "all")
+    assert same(count_of(answer), Counter([*words * 3, "nan"]))
+    (folder / "3.csv").write_bytes(TWEETS)
+    answer = new.json("start-job", "--update", "--name", "tweets", "--top", "all")
+    assert same(count_of(answer), Counter([*words * 4, "nan"]))
+    assert new.json("verify", "--job", "tweets")["verdict"] == "valid"
+
+
+def count(cluster: TestCluster, job: str, folder: Path, *options: str, code: int = 0) -> None:
     cluster.fab(
         "start-job", "--input", f"{folder}/*", "--name", job, "--split-size", "16KiB",
-        "--top", "0", code=code,
+        "--top", "0", *options, code=code,
     )  # fmt: skip

@@ -26,9 +26,9 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from wc.text.csv_buffer import LONGEST_RECORD
 from wc.text.csv_layout import Layout
 from wc.text.split_boundaries import ReadAt
-from wc.text.tweets_csv import LONGEST_RECORD
 
 #: Pairs of a line's offset and the offset of the quote that is open there, or None.
 Known = deque[tuple[int, int | None]]

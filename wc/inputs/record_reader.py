@@ -14,9 +14,10 @@ from wc.inputs.replaced import inode_changed_ns
 from wc.inputs.split_reader import SplitReader, reading_at
 from wc.jobs.manifests.manifest import InputFile
 from wc.text import tokenizers
+from wc.text.csv_buffer import LONGEST_RECORD
 from wc.text.csv_header import BadRecord, Header
 from wc.text.split_boundaries import ReadAt
-from wc.text.tweets_csv import LONGEST_RECORD, Part, read_header
+from wc.text.tweets_csv import Part, read_header
 from wc.text.utf8_stream import decode_stream
 
 

@@ -15,6 +15,7 @@ from typing import Any, BinaryIO, cast
 from wc.core.files.printable import printable
 from wc.inputs import encodings, storage, transcoding
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
+from wc.inputs.window_guard import NotEnoughMemory
 from wc.jobs.manifests.manifest import InputFile
 from wc.jobs.manifests.splits import FileSplit, SharedFile
 from wc.jobs.reading import Reading
@@ -162,6 +163,9 @@ def open_split(split: FileSplit) -> Iterator[BufferedReader]:
                 yield decompressed(file, split.compression)
             else:
                 yield cast(BufferedReader, storage.buffered(file))
+        except NotEnoughMemory as error:
+            error.filename = printable(split.path)
+            raise
         except Damaged as error:
             require_unchanged(split, file)  # a file that is still being written also looks corrupt
             raise BadInput(f"{printable(split.path)}: {error}") from error

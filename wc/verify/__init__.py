@@ -8,6 +8,7 @@ and helpers for error messages, it shares the following with the code that it ch
   have a byte order mark, and how often a stream sent each input. The list of inputs that a stream
   dropped comes from the replica.
 - wc/inputs/storage/, which downloads remote files and reads file sizes and versions.
+- wc/inputs/window_guard.py, which stops a decompressor before it runs out of memory.
 - wc/text/unicode_14.py, which lists the characters in Unicode 14.0.
 
 A bug in these shared parts, such as a file missing from a manifest, could go undetected. The counts

@@ -12,6 +12,8 @@ from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
 from itertools import chain
 from typing import Any, NamedTuple
 
+from wc.inputs.window_guard import WindowGuard
+
 if sys.version_info >= (3, 14):
     from compression import zstd
 else:
@@ -22,8 +24,8 @@ _WINDOW = zstd.DecompressionParameter.window_log_max  # `zstd --long` exceeds th
 DECOMPRESSORS: dict[str, Callable[[], Any]] = {
     "gzip": partial(zlib.decompressobj, 31),  # 31 selects the gzip container format
     "bzip2": bz2.BZ2Decompressor,
-    "xz": lzma.LZMADecompressor,
-    "zstd": partial(zstd.ZstdDecompressor, options={_WINDOW: _WINDOW.bounds()[1]}),
+    "xz": lambda: WindowGuard(lzma.LZMADecompressor()),
+    "zstd": lambda: WindowGuard(zstd.ZstdDecompressor(options={_WINDOW: _WINDOW.bounds()[1]})),
 }
 DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
 

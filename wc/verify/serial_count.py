@@ -1,9 +1,9 @@
 """A simple serial word count, used by `verify` as the reference implementation.
 
-It is written to be obviously correct and independent of the workers. The only project code that it
-shares with them is the Unicode character table in wc/text/unicode_14.py. Where possible, it also
-uses a different algorithm. It counts all files with `str.split` and a single `Counter`, and then
-applies the tokenizer's rules to each distinct word.
+It is written to be obviously correct and independent of the workers. The package's docstring lists
+the little code that it shares with them. Where possible, it also uses a different algorithm. It
+counts all files with `str.split` and a single `Counter`, and then applies the tokenizer's rules to
+each distinct word.
 """
 
 import re
@@ -223,7 +223,5 @@ _COUNTERS: dict[str, tuple[Callable[..., None], Callable[[Counter[str]], Counter
     "whitespace-3": (_add_spaced, partial(_whitespace_2, rules=3)),
     "letters-3": (_add_spaced, partial(_letters_2, rules=3)),
     "tweets-csv-3": (_add_tweets, partial(composed, rules=3)),
-    "whitespace-4": (_add_spaced, partial(_whitespace_2, rules=4)),
-    "letters-4": (_add_spaced, partial(_letters_2, rules=4)),
     "tweets-csv-4": (partial(_add_tweets, rules=4), partial(composed, rules=4)),
 }

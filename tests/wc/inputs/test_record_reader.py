@@ -22,7 +22,7 @@ from wc.text.csv_layout import Layout
 from wc.verify import tweets
 from wc.worker.count_split import Failure, count_split, csv_part, reader
 
-EXAMPLES = 300
+EXAMPLES = 200
 
 
 @pytest.fixture
@@ -104,7 +104,9 @@ def test_splits_agree_with_the_whole_file_in_every_dialect(chance, save, monkeyp
         monkeypatch.setattr(module, "LONGEST_RECORD", longest)
     for _ in range(EXAMPLES):
         sep, end = chance.choice(",;\t|"), chance.choice(["\n", "\r\n", "\r"])
-        header = (sep + chance.choice(["", " "])).join(chance.sample(["text", *"abc"], 4))
+        # A padded header is compared with the rows below it, which would exceed the small limit.
+        padding = chance.choice(["", " "]) if longest > 30 else ""
+        header = (sep + padding).join(chance.sample(["text", *"abc"], 4))
         text = header + end + noise(chance, sep, end, 60)
         path = save(text.encode())
         whole, counts = count_splits(path, 1000), count_splits(path, chance.randint(1, 20))

@@ -16,6 +16,7 @@ import pytest
 from tests.netns import CHECKOUT
 from wc.inputs import globs, storage
 from wc.inputs.expand import InputError, expand
+from wc.inputs.record_reader import RecordReader
 from wc.inputs.split_reader import InputChanged, SplitReader
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.reading import Reading
@@ -80,6 +81,17 @@ def test_a_file_of_a_web_server(url: str, monkeypatch: pytest.MonkeyPatch) -> No
         next(SplitReader(splits[0], Reading()))  # type: ignore[arg-type]
     with pytest.raises(storage.StorageError, match=r"b\.txt: No such file"):
         expand(url.replace("a.txt", "b.txt"), Reading())
+
+
+def test_a_remote_csv_file_is_split_at_records(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    record, reading = b'1,"green\n2,tea"\n', Reading("tweets-csv-4")
+    monkeypatch.setitem(globals(), "TEXT", b"id,text\n" + record * 5)
+    manifest, texts = Manifest(len(record), expand(url, reading)), []
+    for _, split in manifest.splits(1, manifest.total):
+        pieces = RecordReader(split, reading)  # type: ignore[arg-type]
+        pieces.part()
+        texts.append(b"".join(pieces))
+    assert texts == [record] * 5 + [b""]
 
 
 def test_a_signed_link(url: str) -> None:
