@@ -96,6 +96,7 @@ def test_a_folder_that_is_replaced_and_events_that_are_lost(
         eventually(lambda: watched.take(manifest), "a file of the new folder is taken")
         # If the kernel drops the event that a file is closed, which has not come here
         with (folder / "2.txt").open("w"):
+            eventually(lambda: str(folder / "2.txt") in watched.pending.unfinished, "it is open")
             watched.pending.on_any_event(EventsLostEvent(str(folder), is_directory=True))
             eventually(lambda: watched.take(manifest), "a file without an event is taken")
     assert live(manifest) == ["1.txt", "2.txt"]
