@@ -138,7 +138,7 @@ Table_pack_with_unusual(TableObject *self, PyObject *Py_UNUSED(ignored))
     PyObject *packed = Table_pack(self, NULL), *words = NULL;
     if (!packed)
         return NULL;
-    Delta delta;
+    Delta delta = {0};
     uint8_t *text = NULL;
     size_t room = 0, size = 0;
     (void)read_header((const uint8_t *)PyBytes_AsString(packed), (size_t)PyBytes_Size(packed), &delta);

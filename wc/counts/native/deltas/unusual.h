@@ -7,41 +7,46 @@
 
 #include "deltas/delta.h"
 
-/* Return true if normalization may affect this UTF-8 character. Common Latin, Greek, Cyrillic, Chinese,
- * Japanese and Korean letters are ruled out, as is punctuation. */
-static inline bool
+static inline Mask
+between(Bytes bytes, uint8_t low, uint8_t high)
+{
+    return bytes - low <= (uint8_t)(high - low);
+}
+
+/* Return a bit for each of the 16 bytes at `at` that starts a character which normalization may affect.
+ * This rules out punctuation, emoji and the common letters of the most widely used scripts. Reads 18 bytes. */
+static inline uint64_t
 may_change(const uint8_t *at)
 {
-    uint8_t lead = at[0], next = at[1];
-    if (lead < 0xCC || (lead >= 0xCF && lead <= 0xD1))
-        return false;
-    switch (lead) {
-    case 0xCE:
-        return next == 0x87;
-    case 0xE2:
-        return (next == 0x80 && at[2] <= 0x81) || next == 0x83 || next == 0x84 || next == 0x8C || next >= 0xAB;
-    case 0xE3: /* marks on Chinese and Japanese characters */
-        return (next == 0x80 && at[2] >= 0xAA && at[2] <= 0xAF) || (next == 0x82 && (at[2] == 0x99 || at[2] == 0x9A));
-    case 0xEA:
-        return next < 0xB0;
-    case 0xED:
-        return next > 0x9E;
-    case 0xEF:
-        return next < 0xBC;
-    default:
-        return !(lead >= 0xE4 && lead <= 0xEC);
-    }
+    Bytes a = load16(at), b = load16(at + 1), c = load16(at + 2);
+    if (!high_bits(a >= 0xCC))
+        return 0;
+    Mask symbols = between(b, 0x83, 0x84) | (b == 0x8C) | (b >= 0xAB) | ((b == 0x80) & (c <= 0x81));
+    Mask kana_marks = ((b == 0x80) & between(c, 0xAA, 0xAF)) | ((b == 0x82) & between(c, 0x99, 0x9A));
+    Mask stable = (a <= 0xCB) |                                            /* Latin, continuation bytes */
+                  (between(a, 0xCE, 0xD1) & ~((a == 0xCE) & (b == 0x87))) | /* Greek, Cyrillic */
+                  ((a == 0xD7) & (b >= 0x90)) |                             /* Hebrew */
+                  ((a == 0xD8) & (b >= 0x9B)) | ((a == 0xD9) & (b <= 0x8A)) | /* Arabic */
+                  ((a == 0xE2) & ~symbols) |                                /* punctuation */
+                  ((a == 0xE3) & ~kana_marks) |                             /* Japanese */
+                  (between(a, 0xE4, 0xEC) & ~((a == 0xEA) & (b <= 0xAF))) | /* Chinese, Korean */
+                  ((a == 0xED) & (b <= 0x9E)) |                             /* Korean */
+                  ((a == 0xEF) & (b >= 0xBC)) |                             /* full-width forms */
+                  ((a == 0xF0) & (b == 0x9F));                              /* emoji */
+    return high_bits(~stable);
 }
 
 /* Find the first character that normalization may affect, or return `end`. The input must be valid UTF-8. */
 static inline const uint8_t *
 next_unusual(const uint8_t *at, const uint8_t *end)
 {
-    while ((at = skip_ascii(at, end)) < end)
-        for (; at < end && at[0] >= 0x80; at += at[0] < 0xE0 ? 2 : at[0] < 0xF0 ? 3 : 4)
-            if (may_change(at))
-                return at;
-    return end;
+    uint64_t found;
+    for (; end - at >= 18; at += 16)
+        if ((found = may_change(at)))
+            return at + LOWEST_BIT(found);
+    uint8_t rest[18] = {0}; /* the 17th byte is the last, so it cannot start a multibyte character */
+    memcpy(rest, at, (size_t)(end - at));
+    return (found = may_change(rest)) ? at + LOWEST_BIT(found) : end;
 }
 
 /* Append the words that need reprocessing to `out`, each followed by a space. */

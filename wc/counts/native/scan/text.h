@@ -13,7 +13,7 @@
 #include "scan/word_edges.h"
 #include "table/batch.h"
 
-#define PAD 64          /* readable bytes past the end of the text */
+#define PAD 65          /* readable bytes past the end of the text */
 #define STEP (1u << 16) /* bytes copied into the buffer at a time */
 #define LONGEST_WORD (4u << 20) /* in bytes; must match wc/text/word_limit.py */
 

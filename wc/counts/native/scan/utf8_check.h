@@ -1,28 +1,8 @@
-/* UTF-8 validation and whitespace detection. */
+/* UTF-8 validation. */
 #ifndef FAULTLINE_UTF8_CHECK_H
 #define FAULTLINE_UTF8_CHECK_H
 
 #include "base.h"
-
-#define HIGH_BITS 0x8080808080808080u
-
-/* Return a pointer to the first non-ASCII byte, or `end` if there is none. */
-static inline const uint8_t *
-skip_ascii(const uint8_t *at, const uint8_t *end)
-{
-    while (end - at >= 32 &&
-           !((load8(at) | load8(at + 8) | load8(at + 16) | load8(at + 24)) & HIGH_BITS))
-        at += 32;
-    while (end - at >= 8) {
-        uint64_t high = little8(at) & HIGH_BITS;
-        if (high)
-            return at + LOWEST_BIT(high) / 8;
-        at += 8;
-    }
-    while (at < end && *at < 0x80)
-        at++;
-    return at;
-}
 
 static inline bool
 continues(uint8_t byte)
@@ -58,18 +38,48 @@ character_bytes(const uint8_t *at, const uint8_t *end)
     return wide_bytes(four);
 }
 
+/* Check the characters that start in [at, stop) one by one. Returns the address of the first ill-formed
+ * character, or the end of the last one. */
+static inline const uint8_t *
+check_characters(const uint8_t *at, const uint8_t *stop, const uint8_t *end)
+{
+    unsigned bytes;
+    while (at < stop && (bytes = *at < 0x80 ? 1 : character_bytes(at, end)))
+        at += bytes;
+    return at;
+}
+
+/* Return a mask of the 16 bytes at `at` that cannot follow the three bytes before them. These are the rules
+ * of wide_bytes() without branches, which the processor cannot predict in text that mixes scripts. */
+static inline Mask
+misplaced(const uint8_t *at)
+{
+    Bytes byte = load16(at), before = load16(at - 1);
+    Mask must_continue = (before >= 0xC0) | (load16(at - 2) >= 0xE0) | (load16(at - 3) >= 0xF0);
+    return (must_continue ^ ((byte & 0xC0) == 0x80)) | ((byte & 0xFE) == 0xC0) | (byte >= 0xF5) |
+           ((before == 0xE0) & (byte <= 0x9F)) | ((before == 0xED) & (byte >= 0xA0)) |
+           ((before == 0xF0) & (byte <= 0x8F)) | ((before == 0xF4) & (byte >= 0x90));
+}
+
 /* Return the end of the longest prefix of [at, end) that is well-formed UTF-8. */
 static inline const uint8_t *
 well_formed(const uint8_t *at, const uint8_t *end)
 {
-    while ((at = skip_ascii(at, end)) < end)
-        do { /* non-ASCII characters tend to come in runs */
-            unsigned bytes = character_bytes(at, end);
-            if (!bytes)
-                return at;
-            at += bytes;
-        } while (at < end && at[0] >= 0x80);
-    return at;
+    if (end - at < 64)
+        return check_characters(at, end, end);
+    const uint8_t *block = check_characters(at, at + 3, end);
+    if (block < at + 3)
+        return block;
+    for (; end - block >= 64; block += 64) {
+        Bytes all = load16(block - 3) | load16(block) | load16(block + 16) | load16(block + 32) | load16(block + 48);
+        if (high_bits((Mask)all) &&
+            high_bits(misplaced(block) | misplaced(block + 16) | misplaced(block + 32) | misplaced(block + 48)))
+            break;
+    }
+    do /* back up, because the last character may be incomplete */
+        block--;
+    while (continues(*block));
+    return check_characters(block, end, end);
 }
 
 /* True if [at, end) is empty or is the start of a truncated character. */
@@ -83,39 +93,6 @@ is_cut(const uint8_t *at, const uint8_t *end)
         return false;
     memcpy(four, at, (size_t)(end - at));
     return wide_bytes(four) > 0;
-}
-
-static inline bool
-is_ascii_space(uint8_t byte)
-{
-    return (uint8_t)(byte - 0x09) <= 4 || (uint8_t)(byte - 0x1C) <= 4;
-}
-
-/* True if this byte can start a multibyte whitespace character. */
-static inline bool
-may_be_wide_space(uint8_t lead)
-{
-    return lead == 0xC2 || (uint8_t)(lead - 0xE1) <= 2;
-}
-
-/* Return the length of the multibyte whitespace character at `at`, or 0 if there is none. */
-static inline unsigned
-wide_space(const uint8_t *at)
-{
-    switch (at[0]) {
-    case 0xC2: /* U+0085, U+00A0 */
-        return at[1] == 0x85 || at[1] == 0xA0 ? 2 : 0;
-    case 0xE1: /* U+1680 */
-        return at[1] == 0x9A && at[2] == 0x80 ? 3 : 0;
-    case 0xE2: /* U+2000 to U+200A, U+2028, U+2029, U+202F, U+205F */
-        if (at[1] == 0x80)
-            return at[2] <= 0x8A || at[2] == 0xA8 || at[2] == 0xA9 || at[2] == 0xAF ? 3 : 0;
-        return at[1] == 0x81 && at[2] == 0x9F ? 3 : 0;
-    case 0xE3: /* U+3000 */
-        return at[1] == 0x80 && at[2] == 0x80 ? 3 : 0;
-    default:
-        return 0;
-    }
 }
 
 #endif

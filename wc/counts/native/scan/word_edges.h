@@ -18,58 +18,39 @@ typedef struct {
     uint64_t white; /* mask of whitespace bytes that spill into the next block */
 } Carry;
 
-/* Compute two bit masks for 64 bytes: ASCII whitespace, and possible lead bytes of multibyte whitespace. */
-static inline void
-classify(const uint8_t *at, uint64_t *space, uint64_t *wide)
+/* Return a mask of the 16 bytes at `at` that start a three-byte whitespace character: U+1680, U+2000 to
+ * U+200A, U+2028, U+2029, U+202F, U+205F or U+3000. */
+static inline Mask
+three_byte_spaces(const uint8_t *at)
 {
-    *space = *wide = 0;
-#if defined(__SSE2__)
-    const __m128i four = _mm_set1_epi8(4), tab = _mm_set1_epi8(0x09), fs = _mm_set1_epi8(0x1C);
-    const __m128i two = _mm_set1_epi8(2), c2 = _mm_set1_epi8((char)0xC2),
-                  e1 = _mm_set1_epi8((char)0xE1);
-    __m128i any = _mm_setzero_si128();
-    for (unsigned part = 0; part < 4; part++) {
-        __m128i bytes = _mm_loadu_si128((const __m128i *)(at + 16 * part));
-        __m128i a = _mm_sub_epi8(bytes, tab), b = _mm_sub_epi8(bytes, fs);
-        __m128i is = _mm_or_si128(_mm_cmpeq_epi8(_mm_min_epu8(a, four), a),
-                                  _mm_cmpeq_epi8(_mm_min_epu8(b, four), b));
-        *space |= (uint64_t)(uint32_t)_mm_movemask_epi8(is) << 16 * part;
-        any = _mm_or_si128(any, bytes);
-    }
-    if (LIKELY(!_mm_movemask_epi8(any)))
-        return;
-    for (unsigned part = 0; part < 4; part++) {
-        __m128i bytes = _mm_loadu_si128((const __m128i *)(at + 16 * part));
-        __m128i a = _mm_sub_epi8(bytes, e1);
-        __m128i is = _mm_or_si128(_mm_cmpeq_epi8(_mm_min_epu8(a, two), a),
-                                  _mm_cmpeq_epi8(bytes, c2));
-        *wide |= (uint64_t)(uint32_t)_mm_movemask_epi8(is) << 16 * part;
-    }
-#else
-    for (unsigned i = 0; i < 64; i++) {
-        *space |= (uint64_t)is_ascii_space(at[i]) << i;
-        *wide |= (uint64_t)may_be_wide_space(at[i]) << i;
-    }
-#endif
+    Bytes a = load16(at), b = load16(at + 1), c = load16(at + 2);
+    Mask punctuation = (b == 0x80) & ((c <= 0x8A) | ((c | 1) == 0xA9) | (c == 0xAF));
+    return ((a == 0xE2) & (punctuation | ((b == 0x81) & (c == 0x9F)))) |
+           ((c == 0x80) & (((a == 0xE1) & (b == 0x9A)) | ((a == 0xE3) & (b == 0x80))));
 }
 
-/* Return a mask of the non-whitespace bytes in a 64-byte block. Only the first `length` bits are valid. */
+/* Return a mask of the non-whitespace bytes in a 64-byte block. Reads two bytes past the block. */
 static inline uint64_t
-not_white(const uint8_t *at, size_t length, Carry *carry)
+not_white(const uint8_t *at, Carry *carry)
 {
-    uint64_t space, wide;
-    classify(at, &space, &wide);
-    space |= carry->white;
-    carry->white = 0;
-    if (length < 64) /* ignore bytes past the end */
-        wide &= ((uint64_t)1 << length) - 1;
-    for (; wide; wide &= wide - 1) {
-        unsigned i = LOWEST_BIT(wide), bytes = wide_space(at + i);
-        uint64_t mark = ((uint64_t)1 << bytes) - 1;
-        space |= mark << i;
-        carry->white = mark >> 1 >> (63 - i); /* only the last character can spill over */
+    uint64_t space = carry->white, two = 0, three = 0;
+    Bytes all = {0};
+    for (unsigned i = 0; i < 64; i += 16) {
+        Bytes bytes = load16(at + i);
+        space |= high_bits((bytes - 0x09 <= 4) | (bytes - 0x1C <= 4)) << i;
+        all |= bytes;
     }
-    return ~space;
+    carry->white = 0;
+    if (!high_bits((Mask)all))
+        return ~space;
+    for (unsigned i = 0; i < 64; i += 16) {
+        Bytes second = load16(at + i + 1);
+        two |= high_bits((load16(at + i) == 0xC2) & ((second == 0x85) | (second == 0xA0))) << i;
+        three |= high_bits(three_byte_spaces(at + i)) << i;
+    }
+    uint64_t leads = two | three;
+    carry->white = leads >> 63 | three >> 62;
+    return ~(space | leads | leads << 1 | three << 2);
 }
 
 /* Return a mask of the bytes in a 64-byte block that belong to runs, and lowercase its ASCII letters. */
@@ -77,25 +58,14 @@ static inline uint64_t
 of_runs(uint8_t *at, Carry *carry)
 {
     uint64_t letters = 0, high = 0;
-#if defined(__SSE2__)
-    const __m128i bit = _mm_set1_epi8(0x20), a = _mm_set1_epi8('a'), z = _mm_set1_epi8('z' - 'a');
-    for (unsigned part = 0; part < 4; part++) {
-        __m128i *place = (__m128i *)(at + 16 * part);
-        __m128i bytes = _mm_loadu_si128(place);
-        __m128i from_a = _mm_sub_epi8(_mm_or_si128(bytes, bit), a);
-        __m128i is = _mm_cmpeq_epi8(_mm_min_epu8(from_a, z), from_a);
-        _mm_storeu_si128(place, _mm_or_si128(bytes, _mm_and_si128(is, bit)));
-        letters |= (uint64_t)(uint32_t)_mm_movemask_epi8(is) << 16 * part;
-        high |= (uint64_t)(uint32_t)_mm_movemask_epi8(bytes) << 16 * part;
+    for (unsigned i = 0; i < 64; i += 16) {
+        Bytes bytes = load16(at + i);
+        Mask is_letter = (bytes | 0x20) - 'a' <= 'z' - 'a';
+        bytes |= (Bytes)is_letter & 0x20;
+        memcpy(at + i, &bytes, sizeof bytes);
+        letters |= high_bits(is_letter) << i;
+        high |= high_bits((Mask)bytes) << i;
     }
-#else
-    for (unsigned i = 0; i < 64; i++) {
-        bool is = (uint8_t)((at[i] | 0x20) - 'a') <= 'z' - 'a';
-        at[i] |= (uint8_t)(is << 5);
-        letters |= (uint64_t)is << i;
-        high |= (uint64_t)(at[i] >> 7) << i;
-    }
-#endif
     carry->wide |= high != 0;
     return letters | high;
 }
@@ -115,7 +85,7 @@ put_edges(uint16_t *edges, size_t at, uint64_t changes)
 }
 
 /* Write the word edges in `length` bytes (at most WINDOW) and return how many were found. Text is read in
- * 64-byte blocks, so this may read up to 63 bytes past the window. */
+ * 64-byte blocks, so this may read up to 65 bytes past the window. */
 ALWAYS_INLINE size_t
 find_edges(uint8_t *text, size_t length, bool runs, Carry *carry, uint16_t *edges)
 {
@@ -124,7 +94,7 @@ find_edges(uint8_t *text, size_t length, bool runs, Carry *carry, uint16_t *edge
     carry->wide = false;
     for (size_t at = 0; at < length; at += 64) {
         size_t left = length - at;
-        uint64_t word = runs ? of_runs(text + at, carry) : not_white(text + at, left, carry);
+        uint64_t word = runs ? of_runs(text + at, carry) : not_white(text + at, carry);
         uint64_t changes = word ^ (word << 1 | before);
         if (left < 64)
             changes &= ((uint64_t)1 << left) - 1;
