@@ -1,9 +1,7 @@
 /* Serialize a table as a delta (docs/formats.md). The caller adds the checksum.
  *
- * The table is already in delta order except within each cluster of occupied slots, so it is enough to
- * sort each cluster in place. Lookups still work afterwards, because the same slots stay occupied and no
- * word moves ahead of its home slot. See Amble and Knuth, Ordered hash tables, 1974, and Celis, Robin
- * Hood Hashing, 1986. A mixed table (slots.h) is sorted through a separate array of rows instead.
+ * The table is already in delta order except within each cluster of occupied slots, so sorting its words
+ * takes linear time. Only a mixed table (slots.h) needs a full sort.
  */
 #ifndef FAULTLINE_PACK_H
 #define FAULTLINE_PACK_H
@@ -11,137 +9,121 @@
 #include "deltas/delta.h"
 #include "deltas/rows.h"
 
-#define LISTED 256u /* number of slots to scan and prefetch before writing their words */
+#define AHEAD 16u /* number of words to prefetch before writing them */
 
 /* The layout of a table's delta. */
 typedef struct {
-    Row *rows; /* the sorted words if the table is mixed, otherwise NULL */
+    uint64_t *rows; /* for each word, its hash in the high half and its slot in the low half */
     unsigned count_width, length_width;
     size_t size; /* bytes */
 } Packing;
 
-/* True if `a` sorts before `b` in the canonical order. `hash` is the hash of `a`. */
+/* True if row `a` sorts before row `b` in the canonical order. */
 static inline bool
-is_before(const Table *table, const Entry *a, uint32_t hash, const Entry *b)
+is_before(const Table *table, uint64_t a, uint64_t b)
 {
-    uint32_t other = entry_hash(table, b);
-    if (LIKELY(hash != other))
-        return hash < other;
-    return compare_words(word_of(table, a), length_of(a), word_of(table, b), length_of(b)) < 0;
+    if (LIKELY((a ^ b) >> 32))
+        return a < b;
+    const Entry *x = &table->entries[(uint32_t)a], *y = &table->entries[(uint32_t)b];
+    return compare_words(word_of(table, x), length_of(x), word_of(table, y), length_of(y)) < 0;
 }
 
-/* Sort each cluster of occupied slots. Insertion sort is fast because most words are already in order. */
+/* Sort rows that are almost in order. A few branchless passes of bubble sort do most of the work, which
+ * makes the branches in the final insertion sort predictable. */
 static inline void
-sort_clusters(Table *table)
+sort_clusters(const Table *table, uint64_t *rows, size_t many)
 {
-    uint32_t last = entry_hash(table, table->entries); /* hash of the previous word */
-    for (size_t i = 1; i < all_slots(table); i++) {
-        Entry *at = &table->entries[i], entry = *at;
-        uint32_t hash = entry_hash(table, &entry);
-        bool is_lower = (hash <= last) & is_word(&entry) & is_word(at - 1);
-        last = hash;
-        if (LIKELY(!is_lower) || !is_before(table, &entry, hash, at - 1))
-            continue;
-        last = entry_hash(table, at - 1);
-        do {
-            *at = at[-1];
-            at--;
-        } while (at > table->entries && is_word(at - 1) && is_before(table, &entry, hash, at - 1));
-        *at = entry;
+    for (unsigned pass = 0; pass < 2 && many; pass++) {
+        uint64_t lowest = rows[many - 1];
+        for (size_t i = many - 1; i > 0; i--) {
+            uint64_t row = rows[i - 1], both = row ^ lowest;
+            lowest = row < lowest ? row : lowest;
+            rows[i] = both ^ lowest;
+        }
+        rows[0] = lowest;
+    }
+    for (size_t i = 1; i < many; i++) {
+        uint64_t row = rows[i];
+        size_t at = i;
+        for (; at > 0 && is_before(table, row, rows[at - 1]); at--)
+            rows[at] = rows[at - 1];
+        rows[at] = row;
     }
 }
 
-/* Return a mixed table's rows in canonical order, or NULL if out of memory. The caller frees them. */
-static inline Row *
-mixed_rows(const Table *table)
+/* Sort a mixed table's rows. */
+static inline int
+sort_mixed(const Table *table, uint64_t *rows, size_t many)
 {
-    Row *rows = malloc((table->live + 1) * sizeof *rows), *end = rows;
-    for (size_t i = 0; rows && i < all_slots(table); i++) {
-        const Entry *entry = &table->entries[i];
-        if (entry->count)
-            *end++ = row_of(table, entry,
-                            hash_of(CANONICAL, word_of(table, entry), length_of(entry), false));
+    Row *sorted = malloc((many + 1) * sizeof *sorted);
+    if (!sorted)
+        return NO_MEMORY;
+    for (size_t i = 0; i < many; i++) {
+        const Entry *entry = &table->entries[(uint32_t)rows[i]];
+        sorted[i] = row_of(table, entry, hash_of(CANONICAL, word_of(table, entry), length_of(entry), false));
     }
-    if (rows)
-        qsort(rows, table->live, sizeof *rows, compare_rows);
-    return rows;
+    qsort(sorted, many, sizeof *sorted, compare_rows);
+    for (size_t i = 0; i < many; i++)
+        rows[i] = sorted[i].rank << 32 | (uint64_t)(sorted[i].entry - table->entries);
+    free(sorted);
+    return OK;
 }
 
 /* Sort the words and compute the delta's layout. The caller frees `packing->rows`. */
 static inline int
-order_words(Table *table, Packing *packing)
+order_words(const Table *table, Packing *packing)
 {
-    uint64_t most = 0;
-    size_t longest = 0, bytes = 0;
-    packing->rows = is_mixed(table) ? mixed_rows(table) : NULL;
-    if (is_mixed(table) && !packing->rows)
+    uint64_t *rows = packing->rows = malloc((table->live + 1) * sizeof *rows);
+    if (!rows)
         return NO_MEMORY;
-    if (!is_mixed(table))
-        sort_clusters(table);
-    for (size_t i = 0; i < all_slots(table); i++) {
-        const Entry *entry = &table->entries[i];
-        size_t length = choose(entry->count, (uint32_t)length_of(entry), 0);
-        most = entry->count > most ? entry->count : most;
-        longest = length > longest ? length : longest;
-        bytes += length;
+    size_t many = 0, bytes = 0;
+    for (size_t i = 0, all = all_slots(table); i < all; i++) { /* branchless because occupancy is unpredictable */
+        rows[many] = i;
+        many += table->entries[i].count != 0;
     }
-    packing->count_width = width_of(most);
-    packing->length_width = width_of(longest);
-    packing->size = HEADER + table->live * (packing->count_width + packing->length_width) + bytes;
-    return OK;
-}
-
-/* The current write position in each column of a delta. */
-typedef struct {
-    uint8_t *count, *length, *bytes;
-    const uint8_t *end;
-} Cursor;
-
-/* Write a batch of words at the cursor. */
-static inline void
-write_words(Cursor *cursor, const Table *table, const Packing *packing, const Entry *const *words,
-            size_t many)
-{
+    uint64_t count_bits = 0, length_bits = 0;
     for (size_t i = 0; i < many; i++) {
-        const Entry *entry = words[i];
-        size_t length = length_of(entry);
-        if (LIKELY(!is_far(entry) && cursor->end - cursor->bytes > INLINE_BYTES))
-            memcpy(cursor->bytes, entry->key.bytes, INLINE_BYTES + 1); /* the next word overwrites the rest */
-        else
-            memcpy(cursor->bytes, word_of(table, entry), length);
-        store(cursor->count, entry->count, packing->count_width);
-        store(cursor->length, length, packing->length_width);
-        cursor->count += packing->count_width;
-        cursor->length += packing->length_width;
-        cursor->bytes += length;
+        const Entry *entry = &table->entries[rows[i]];
+        count_bits |= entry->count;
+        length_bits |= length_of(entry);
+        bytes += length_of(entry);
+        rows[i] |= (uint64_t)entry_hash(table, entry) << 32;
     }
+    packing->count_width = width_of(count_bits);
+    packing->length_width = width_of(length_bits);
+    packing->size = HEADER + many * (packing->count_width + packing->length_width) + bytes;
+    if (is_mixed(table))
+        return sort_mixed(table, rows, many);
+    sort_clusters(table, rows, many);
+    return OK;
 }
 
 /* Write a table's words as a delta, without the checksum. */
 static inline void
 pack_into(uint8_t *at, const Table *table, const Packing *packing)
 {
-    size_t words = table->live, all = packing->rows ? words : all_slots(table);
+    size_t words = table->live;
+    unsigned count_width = packing->count_width, length_width = packing->length_width;
     memcpy(at, FORMAT, sizeof FORMAT);
     store(at + 20, words, 8);
     store(at + 28, table->total, 8);
-    at[36] = (uint8_t)packing->count_width;
-    at[37] = (uint8_t)packing->length_width;
+    at[36] = (uint8_t)count_width;
+    at[37] = (uint8_t)length_width;
     at[38] = at[39] = 0;
-    Cursor cursor = {.count = at + HEADER, .end = at + packing->size};
-    cursor.length = cursor.count + words * packing->count_width;
-    cursor.bytes = cursor.length + words * packing->length_width;
-    for (size_t first = 0, last; first < all; first = last) {
-        const Entry *listed[LISTED];
-        size_t many = 0;
-        last = all - first < LISTED ? all : first + LISTED;
-        for (size_t i = first; i < last; i++) { /* branchless because occupancy is unpredictable */
-            const Entry *entry = packing->rows ? packing->rows[i].entry : &table->entries[i];
-            listed[many] = entry;
-            many += entry->count != 0;
-            PREFETCH(word_of(table, entry));
-        }
-        write_words(&cursor, table, packing, listed, many);
+    uint8_t *counts = at + HEADER, *lengths = counts + words * count_width;
+    uint8_t *bytes = lengths + words * length_width, *end = at + packing->size;
+    for (size_t i = 0; i < words; i++) {
+        if (i + AHEAD < words)
+            PREFETCH(word_of(table, &table->entries[(uint32_t)packing->rows[i + AHEAD]]));
+        const Entry *entry = &table->entries[(uint32_t)packing->rows[i]];
+        size_t length = length_of(entry);
+        if (LIKELY(length <= READABLE && (size_t)(end - bytes) >= READABLE))
+            memcpy(bytes, word_of(table, entry), READABLE); /* the next word overwrites the excess */
+        else
+            memcpy(bytes, word_of(table, entry), length);
+        store(counts + i * count_width, entry->count, count_width);
+        store(lengths + i * length_width, length, length_width);
+        bytes += length;
     }
 }
 

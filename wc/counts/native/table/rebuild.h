@@ -18,7 +18,7 @@ more_slots(const Table *table, size_t words)
     do
         slots = slots < FEW_SLOTS ? FEW_SLOTS : slots + (slots < LARGE_SLOTS ? slots : slots / 2);
     while (slots / 3 * 2 < words);
-    return slots > UINT32_MAX ? 0 : slots;
+    return slots > UINT32_MAX - SPARE ? 0 : slots;
 }
 
 /* True if probe distances are so long that the words must have been crafted to collide. */
@@ -28,10 +28,16 @@ is_crowded(const Table *table)
     return table->far_off || table->distance / FARTHEST_MEAN > table->used + FARTHEST;
 }
 
-/* Put a word into a free slot. */
+/* Put a word into a free slot. `seed` is the seed that it was last hashed with. */
 static inline void
-put_entry(Table *table, const Entry *entry)
+put_entry(Table *table, const Entry *entry, const uint64_t *seed)
 {
+    Entry rehashed;
+    if (seed[0] != table->seed[0] && is_far(entry)) {
+        rehashed = *entry;
+        rehashed.key.far.hash = long_hash(table->seed, far_bytes(table, entry), length_of(entry));
+        entry = &rehashed;
+    }
     size_t home = home_of(table, entry_hash(table, entry)), at = home;
     while (is_word(&table->entries[at]))
         at++;
@@ -42,26 +48,22 @@ put_entry(Table *table, const Entry *entry)
 }
 
 /* Reinsert the words from up to BATCH slots. Frequent words go first, so most of them get their home
- * slots. `seed` is the seed that the words were last hashed with. */
+ * slots. */
 static inline void
 put_words(Table *table, const Entry *slots, size_t many, const uint64_t *seed)
 {
-    Entry words[BATCH];
+    const Entry *words[BATCH];
     size_t front = 0, back = BATCH;
     for (size_t i = 0; i < many; i++) { /* branchless because occupancy is unpredictable */
-        Entry entry = slots[i];
-        bool is_frequent = entry.count >= FREQUENT;
-        words[front] = words[back - 1] = entry;
+        bool is_frequent = slots[i].count >= FREQUENT;
+        words[front] = words[back - 1] = &slots[i];
         front += is_frequent;
-        back -= is_word(&entry) & !is_frequent;
+        back -= is_word(&slots[i]) & !is_frequent;
     }
-    for (size_t i = 0; i < BATCH && seed[0] != table->seed[0]; i++)
-        if ((i < front || i >= back) && is_far(&words[i]))
-            words[i].key.far.hash = long_hash(table->seed, far_bytes(table, &words[i]), length_of(&words[i]));
     for (size_t i = 0; i < front; i++)
-        put_entry(table, &words[i]);
+        put_entry(table, words[i], seed);
     for (size_t i = back; i < BATCH; i++)
-        put_entry(table, &words[i]);
+        put_entry(table, words[i], seed);
 }
 
 static inline void

@@ -76,16 +76,28 @@ length_of(const Entry *entry)
     return choose(is_far(entry), entry->key.far.length, entry->key.bytes[INLINE_BYTES] - 1u);
 }
 
-static inline const uint8_t *
-far_bytes(const Table *table, const Entry *entry)
+static inline uint64_t
+far_offset(const Entry *entry)
 {
-    return table->arena + ((uint64_t)entry->key.far.high << 32 | entry->key.far.low);
+    return (uint64_t)entry->key.far.high << 32 | entry->key.far.low;
 }
 
 static inline const uint8_t *
+far_bytes(const Table *table, const Entry *entry)
+{
+    return table->arena + far_offset(entry);
+}
+
+/* This many bytes can be read from the start of any word, because the last slot is always empty and the
+ * arena is padded. Copying a fixed size is faster than branching on the length. */
+#define READABLE (2 * sizeof(Entry))
+
+/* Return the address of a word's bytes, without a branch. */
+static inline const uint8_t *
 word_of(const Table *table, const Entry *entry)
 {
-    return is_far(entry) ? far_bytes(table, entry) : entry->key.bytes;
+    const uint8_t *starts[2] = {entry->key.bytes, table->arena};
+    return starts[is_far(entry)] + (far_offset(entry) & -(uint64_t)is_far(entry));
 }
 
 static inline uint32_t

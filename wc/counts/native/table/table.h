@@ -19,19 +19,19 @@ begin_table(Table *table, uint64_t random)
 static inline int
 insert(Table *table, Entry *entry, const Word *word, uint64_t count)
 {
-    Key key = word->key;
-    if (key.bytes[INLINE_BYTES] == FAR_TAG) {
-        size_t at = table->arena_used, length = key.far.length;
+    if (word->key.bytes[INLINE_BYTES] == FAR_TAG) {
+        size_t at = table->arena_used, length = word->key.far.length;
         if ((uint64_t)at >> 48)
             return TOO_LARGE;
-        if (reserve(&table->arena, &table->arena_room, at + length, 4096))
+        if (reserve(&table->arena, &table->arena_room, at + length + READABLE, 4096))
             return NO_MEMORY;
         memcpy(table->arena + at, word->bytes, length);
         table->arena_used += length;
-        key.far.low = (uint32_t)at;
-        key.far.high = (uint16_t)((uint64_t)at >> 32);
-    }
-    entry->key = key;
+        entry->key = word->key;
+        entry->key.far.low = (uint32_t)at;
+        entry->key.far.high = (uint16_t)((uint64_t)at >> 32);
+    } else
+        entry->key = word->key;
     entry->count = count;
     table->used++;
     table->live++;
