@@ -37,7 +37,7 @@ SMALL = {
     "KEPT_BYTES": "4096u",
     "MAPPED": "5000u",
     "ROUND_WORDS": "4u",
-    "LISTED": "5u",
+    "AHEAD": "2u",
     # sixteen canonical hashes for all words; those of a mixed table are whole
     "HASH_MASK(seed)": "((seed)[0] == CANONICAL[0] ? 0xE0000001u : UINT32_MAX)",
 }
@@ -62,7 +62,7 @@ BUGS = {
     # a search that leaves the spare slots
     "spare": Bug("count", "table/slots.h", "(FARTHEST + BATCH + 1)", "(FARTHEST / 3)"),
     # a word that is sorted to before two others
-    "cluster": Bug("count", "deltas/pack.h", "last = entry_hash(table, at - 1);", "last = hash;"),
+    "cluster": Bug("count", "deltas/pack.h", "at > 0 && is_before", "at == i && is_before"),
     # long words keep the hash that they had before the table was mixed
     "mixed": Bug("count", "table/rebuild.h", "seed[0] != table->seed[0]", "seed == table->seed"),
     # a table grows over words that have not moved

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import product
 from operator import gt
 from types import ModuleType
 from typing import Any
+from unicodedata import normalize
 
 import pytest
 from hypothesis import given
@@ -57,6 +59,21 @@ def test_every_character_separates_words_or_does_not(compiled: ModuleType) -> No
     text = "".join(f"a{c}b " for c in characters())
     pieces = list(given_.cut(text.encode(), 4093))
     assert delta.unpack(compiled.count(pieces, "whitespace")) == Counter(text.split())
+
+
+def test_no_character_escapes_normalization(compiled: ModuleType) -> None:
+    words = [word for c in characters() for word in (c, normalize("NFD", c))]
+    pieces = [" ".join(words).encode()]
+    assert compiled.count(pieces, "whitespace-2") == python_kernel.count(pieces, "whitespace-2")
+
+
+def test_utf8_is_validated_across_the_edge_of_a_simd_block(compiled: ModuleType) -> None:
+    leads = b"\x80\xc0\xc1\xc2\xdf\xe0\xe1\xed\xef\xf0\xf1\xf4\xf5\xff"
+    seconds = b"a\x80\x8f\x90\x9f\xa0\xbf\xc2"
+    for offset, *sequence in product((0, 2, *range(63, 68)), leads, seconds, b"a\x80", b"a\xbf"):
+        data = b" " * offset + bytes(sequence) + b" " * 150
+        arguments = data, len(data), "whitespace", "strict"
+        assert outcome(compiled, *arguments) == outcome(python_kernel, *arguments)
 
 
 @pytest.mark.parametrize("tokenizer", ["letters", "letters-2"])
