@@ -8,7 +8,7 @@
  * use no memory until they are written, so a table can grow without copying and each page is zeroed only
  * once. */
 #define MAPPED ((size_t)4 << 20)
-#define RESERVED 64u
+#define RESERVED 512u
 
 typedef struct {
     uint8_t *bytes;
