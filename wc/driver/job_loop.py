@@ -153,10 +153,11 @@ class JobRun:
             all_sent &= self._send(outbox, status, is_round)
         self._retract_for_others(status)
         work_started = time.monotonic()
-        self._compaction.run_if_due(status)
+        self._compaction.run_if_due(status, self._leadership.is_growing)
         fold_started = time.monotonic()
         if self._leadership.is_leader() and not self._compaction.has_bases_ahead:
             self._fold()  # sum incrementally, so that little work is left at the end
+            self._compaction.note_vocabulary(status, len(self._view.tally))
         fold_seconds = time.monotonic() - fold_started
         self._work_seconds = time.monotonic() - work_started
         status = self._status()

@@ -9,7 +9,10 @@ import logging
 import math
 import sqlite3
 import time
+from collections.abc import Callable
+from contextlib import suppress
 
+from wc.backends.api import Rejected
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core.messages import plural
@@ -27,6 +30,8 @@ MEMORY_PARTS = 4
 #: Compact a stream's deltas when they reach this size. The threshold is lower than for other jobs
 #: because a stream can run indefinitely and every checkpoint has to save all of its deltas.
 STREAM_BYTES = 2 << 20
+#: The typical size of a word and its count in a base, in bytes.
+WORD_BYTES = 27
 #: The normal interval between steps, and the delay after an error or an unproductive stream step.
 STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 
@@ -38,6 +43,9 @@ class MidJobCompaction:
     the deltas exceed ``max_bytes``, or sooner if Redis is short of memory. A large base is
     expensive to rewrite, so compaction also waits until the deltas are larger than the current
     base.
+
+    If the input keeps bringing new words, even the first base would be larger than the compressed
+    deltas that it replaces. The sum leader can tell from its running sum, and lets the others know.
     """
 
     def __init__(
@@ -53,16 +61,17 @@ class MidJobCompaction:
         #: True if another compaction is expected during the job, in which case summing should wait.
         self.has_bases_ahead = False
 
-    def run_if_due(self, status: JobStatus) -> None:
+    def run_if_due(self, status: JobStatus, is_growing: Callable[[], bool] = lambda: False) -> None:
         """Run the next compaction step if it is due.
 
+        ``is_growing`` returns the sum leader's latest conclusion (see ``note_vocabulary``).
         Raises Unavailable if a replica does not respond, or DeltaError if a delta is corrupt.
         """
         if time.monotonic() < self._step_at:
             return
         pause = STEP_SECONDS
         try:
-            limits = self._limits(status)
+            limits = self._limits(status, is_growing)
             folded = self._fold_stream(status, limits) if self._spec.stream else self._fold(limits)
             if folded:
                 log.info("%s: compacted %s", self._spec.name, plural(folded, "split"))
@@ -77,9 +86,25 @@ class MidJobCompaction:
             self.has_bases_ahead = False
         self._step_at = time.monotonic() + pause
 
+    def note_vocabulary(self, status: JobStatus, words: int) -> None:
+        """Tell the drivers whether a base of ``words`` words would be larger than its deltas.
+
+        Raises Unavailable if the replica does not respond.
+        """
+        if self._awaits_first_base(status) and not status.settled:
+            with suppress(Rejected):  # Redis is probably full, so compaction should not wait
+                self._store.note_growing(WORD_BYTES * words > self._largest_backlog(status))
+
     def release(self) -> None:
         """Free the memory held by the compaction in progress."""
         self._shared.release()
+
+    def _awaits_first_base(self, status: JobStatus) -> bool:
+        return self._spec.compressed and not any(o.through for o in status.origins.values())
+
+    def _largest_backlog(self, status: JobStatus) -> float:
+        """Estimate the most bytes of deltas that any one host has to compact."""
+        return self._mean * max(map(_unfolded, status.origins.values()))
 
     def _fold(self, limits: dict[str, int]) -> int | None:
         self.has_bases_ahead = bool(limits)
@@ -97,7 +122,7 @@ class MidJobCompaction:
         arguments = self._replicas, self._own, job, origins, self._archive
         return compact(*arguments, drops_when_full=True) or 0
 
-    def _limits(self, status: JobStatus) -> dict[str, int]:
+    def _limits(self, status: JobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
         """For each host, return how many splits may accumulate before they are compacted.
 
         Hosts with too few splits to reach their limit are omitted. So are hosts that would reach it
@@ -106,9 +131,14 @@ class MidJobCompaction:
         origins = status.origins
         if self._memory is None:
             self._memory = int(self._own.server().get("maxmemory", 0))
-        max_bytes = min(self._max_bytes, self._memory / (MEMORY_PARTS * len(origins)) or math.inf)
+        available = self._memory / (MEMORY_PARTS * len(origins)) or math.inf
+        max_bytes = min(self._max_bytes, available)
         if unfolded := sum(map(_unfolded, origins.values())):
             self._mean = sum(self._store.delta_bytes(list(origins)).values()) / unfolded
+        if max_bytes < available and self._awaits_first_base(status) and not self.has_bases_ahead:
+            backlog = self._largest_backlog(status)
+            if backlog < max_bytes or (backlog < available and is_growing()):
+                return {}
         limits = {}
         longest = max(map(_remaining, origins.values()))
         for name, origin in origins.items() if self._mean else ():

@@ -95,6 +95,13 @@ class SumLeadership:
             done.set()
             thread.join()
 
+    def is_growing(self) -> bool:
+        """Return True if the leader says the vocabulary grows too fast for compaction to help."""
+        try:
+            return self._leader().job(self._job).is_growing()
+        except Unavailable:
+            return False
+
     def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
         """Return the totals to publish. The leader also shares them with the other drivers.
 

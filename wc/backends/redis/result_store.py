@@ -481,6 +481,14 @@ class ResultStore:
         """Return the heartbeat counter that ``note_summing`` increments."""
         return int(self._redis.hget(self.keys.sum, "beats") or 0)
 
+    def note_growing(self, is_growing: bool) -> None:
+        """Tell the other drivers whether the vocabulary grows too fast for compaction to help."""
+        sum_offer.note_growing(self._redis, self.keys.sum, is_growing)
+
+    def is_growing(self) -> bool:
+        """Return the value passed to ``note_growing``, or False if it has expired."""
+        return bool(self._redis.hget(self.keys.sum, "growing") == b"1")
+
     def withdraw_sum(self) -> None:
         """Make the counts shared by ``offer_sum`` expire in one second.
 

@@ -48,6 +48,14 @@ def beat(client: Any, key: str) -> None:
     pipe.execute()
 
 
+def note_growing(client: Any, key: str, is_growing: bool) -> None:
+    """See ResultStore.note_growing."""
+    pipe = client.pipeline(transaction=True)
+    pipe.hset(key, "growing", int(is_growing))
+    pipe.expire(key, KEPT_SECONDS)
+    pipe.execute()
+
+
 def withdraw(client: Any, key: str) -> None:
     """See ResultStore.withdraw_sum."""
     client.expire(key, LAST_SECONDS)

@@ -19,6 +19,8 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import delta
 from wc.counts.delta import DeltaError
+from wc.driver import mid_job_compaction
+from wc.driver.mid_job_compaction import MidJobCompaction
 from wc.jobs.spec import JobSpec
 from wc.replication.bases import next_base
 from wc.replication.bases.compaction import compact
@@ -288,6 +290,24 @@ def test_a_view_follows_over_a_rebase_and_retractions(bench: Bench) -> None:
     # Expect it to have begun again where it had to
     view.refresh(bench.store("h1"))
     assert dict(view.tally.items()) == total(range(1, 14), [1, 2, 3])
+
+
+@pytest.mark.parametrize(("distinct", "is_compacted"), [(1, True), (100_000, False)])
+def test_a_running_job_is_compacted_only_if_that_saves_memory(
+    bench: Bench, distinct: int, is_compacted: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(mid_job_compaction, "STEP_SECONDS", 0)
+    for replica in bench.replicas.all:
+        replica.job(JOB).apply("h1", [(seq, delta.pack(content(seq))) for seq in range(1, 21)])
+    spec = JobSpec(JOB, "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0, compressed=True)
+    own = bench.replicas.by_name["h1"]
+    store = own.job(JOB)
+    compaction = MidJobCompaction(bench.replicas, own, spec, Archive(tmp_path), max_bytes=1)
+    for _ in range(2):  # the first step only measures the deltas
+        status = store.status(spec.origins)
+        compaction.note_vocabulary(status, distinct)
+        compaction.run_if_due(status, store.is_growing)
+    assert store.dot_sets("h1").through == (20 if is_compacted else 0)
 
 
 def test_folded_in_the_middle_of_a_job(
