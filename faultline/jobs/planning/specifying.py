@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import math
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -166,7 +167,8 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
     workers = _workers(inventory, request.workers)
     split = request.split_size
     if not isinstance(split, int):
-        split = max(SMALLEST_SPLIT, min(LARGEST_SPLIT, total // (len(workers) * SPLITS_PER_WORKER)))
+        even = math.ceil(total / (len(workers) * SPLITS_PER_WORKER))
+        split = max(SMALLEST_SPLIT, min(LARGEST_SPLIT, even))
     encodings = {row[COMPRESSION] for share in shares.values() for row in share} - {"none", "gzip"}
     commit = request.commit or commit_variants.DELTA
     has_deltas = commit == commit_variants.DELTA
