@@ -71,17 +71,12 @@ check_top(const Table *table, const Answer *answer, size_t most)
     }
     Ranked *ranking = exactly(answer->used * sizeof(Ranked));
     rank_words(table, ranking, most);
-    size_t many;
-    Row *rows = top_rows(table, most, &many);
-    EXPECT(rows && many >= most);
     for (size_t i = 0; i < most; i++) {
-        const Entry *entry = rows[many - 1 - i].entry;
-        EXPECT(entry == &table->entries[ranking[i].slot]);
+        const Entry *entry = &table->entries[ranking[i].slot];
         Counted found = {word_of(table, entry), length_of(entry), entry->count};
         EXPECT(by_count(&found, &words[i]) == 0);
     }
     free(ranking);
-    free(rows);
     free(words);
 }
 

@@ -183,9 +183,11 @@ class Tally:
             raise DeltaError(str(error)) from None
 
     def top(self, k: int) -> list[tuple[str, int]]:
-        return self._table.top(k)
+        return [(word, times) for times, words in self.groups(k) for word in words]
 
     def groups(self, k: int) -> Iterator[Group]:
+        if k < 0:
+            raise ValueError(f"The number of top words cannot be negative, got {k}.")
         start, end = 0, min(k or len(self), len(self))
         ranking = self._table.rank(end)
         while start < end:
@@ -195,8 +197,8 @@ class Tally:
 
     def first(self, k: int) -> "Tally":
         tally = Tally()
-        for times, group in groupby(self._table.top(k), itemgetter(1)):
-            tally._table.count([word for word, _ in group], times)
+        for times, group in self.groups(k):
+            tally._table.count(group, times)
         return tally
 
     def items(self) -> Iterator[tuple[str, int]]:
@@ -204,14 +206,6 @@ class Tally:
         while True:
             first, rows = self._table.rows(first, ROWS)
             yield from rows
-            if not first:
-                return
-
-    def parts(self, most: int) -> Iterator[list[int | bytes]]:
-        first = 0
-        while True:
-            first, part = self._table.part(first, most)
-            yield part
             if not first:
                 return
 

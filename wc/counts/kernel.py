@@ -69,12 +69,6 @@ class Tally(Protocol):
         Do not modify the tally or call `pack` while iterating.
         """
 
-    def parts(self, most: int, /) -> Iterable[list[int | bytes]]:
-        """Yield chunks of up to ``most`` words, as [count, word, count, word, ...].
-
-        Each chunk is sorted in ZREVRANGE order. Do not modify or pack the tally while iterating.
-        """
-
     def get(self, word: str, /) -> int:
         """Return the count for `word`, or 0 if it is not in the tally."""
 

@@ -7,7 +7,7 @@ For speed, it keeps words as bytes and relies on methods that loop in C, such as
 import heapq
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import chain, islice, repeat
+from itertools import chain, repeat
 from operator import add
 
 from wc.core.word_groups import Group, grouped
@@ -128,11 +128,6 @@ class Tally:
 
     def items(self) -> Iterator[tuple[str, int]]:
         return zip(map(bytes.decode, self._counts), self._counts.values(), strict=True)
-
-    def parts(self, most: int) -> Iterator[list[int | bytes]]:
-        pairs = ((number, word) for word, number in self._counts.items())
-        while part := sorted(islice(pairs, most), reverse=True):
-            yield list(chain.from_iterable(part))
 
     def get(self, word: str) -> int:
         return self._counts.get(word.encode(), 0)

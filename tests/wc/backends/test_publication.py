@@ -13,7 +13,7 @@ from wc.counts import delta, kernel
 
 pytestmark = pytest.mark.cluster
 
-SLICE, TRIP, PART = 3, 6, 12
+SLICE, TRIP = 3, 6
 #: Counts that repeat, and words that are what Redis' protocol separates by.
 WORDS = {f"{number:x}\r\n$1 é\0": number % 7 + 1 for number in range(40)}
 
@@ -21,12 +21,12 @@ WORDS = {f"{number:x}\r\n$1 é\0": number % 7 + 1 for number in range(40)}
 @pytest.fixture(autouse=True)
 def _small(monkeypatch: pytest.MonkeyPatch) -> None:
     """Few words in each step of it."""
-    for name, size in (("SLICE", SLICE), ("TRIP", TRIP), ("PART", PART)):
+    for name, size in (("SLICE", SLICE), ("TRIP", TRIP)):
         monkeypatch.setattr(publication, name, size)
 
 
-@pytest.mark.parametrize("words", [0, 1, SLICE, PART - 1, PART, PART + 1, 3 * PART, 40])
-@pytest.mark.parametrize("most", [0, 1, TRIP, PART + 1, 100])
+@pytest.mark.parametrize("words", [0, 1, SLICE, TRIP - 1, TRIP, TRIP + 1, 3 * TRIP, 40])
+@pytest.mark.parametrize("most", [0, 1, TRIP, TRIP + 1, 100])
 def test_the_set_has_the_words_asked_for(
     backend: Cluster, one: Replica, words: int, most: int
 ) -> None:

@@ -6,7 +6,8 @@ is written in small batches to avoid blocking other clients.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice, repeat
 from typing import Any
 
 import redis
@@ -14,6 +15,7 @@ import redis
 from wc.backends.api import Extent
 from wc.backends.redis.client import GuardedRedis
 from wc.backends.redis.keys import JobKeys
+from wc.core.word_groups import Group
 from wc.counts.kernel import Tally
 
 #: Members per ZADD. This takes Redis under 1 ms, or under 5 ms just after a large hash table has
@@ -21,10 +23,6 @@ from wc.counts.kernel import Tally
 SLICE = 250
 #: Members per round trip.
 TRIP = 40 * SLICE
-#: Words are sorted in chunks of this size, because a fully sorted list would use as much memory as
-#: the set. With 2.8 million words, Redis takes 2.7 us per word in sorted chunks, compared with 7 us
-#: unsorted and 2 us fully sorted (where each word is inserted at the front).
-PART = 250_000
 #: Members per read.
 READ_ROWS = 10_000
 
@@ -54,7 +52,7 @@ def _publish(
 ) -> None:
     temporary = keys.publishing(publisher)
     client.unlink(temporary)
-    _fill(client, temporary, tally if extent.words == len(tally) else tally.first(extent.words))
+    _fill(client, temporary, tally.groups(extent.words))
     pipe: Any = client.pipeline(transaction=True)
     if extent.words:
         pipe.rename(temporary, keys.counts)
@@ -109,10 +107,12 @@ def read(client: redis.Redis, keys: JobKeys) -> Iterator[tuple[str, int | float]
         start += len(rows)
 
 
-def _fill(client: redis.Redis, key: str, tally: Tally) -> None:
-    for part in tally.parts(PART):
-        for trip in range(0, len(part), 2 * TRIP):
-            pipe: Any = client.pipeline(transaction=False)
-            for start in range(trip, min(trip + 2 * TRIP, len(part)), 2 * SLICE):
-                pipe.execute_command("ZADD", key, *part[start : start + 2 * SLICE])
-            pipe.execute()
+def _fill(client: redis.Redis, key: str, groups: Iterable[Group]) -> None:
+    """Add words in descending order, which Redis inserts three times as fast as unsorted words."""
+    pairs = chain.from_iterable(zip(repeat(b"%d" % count), words) for count, words in groups)
+    arguments = chain.from_iterable(pairs)
+    while trip := list(islice(arguments, 2 * TRIP)):
+        pipe: Any = client.pipeline(transaction=False)
+        for start in range(0, len(trip), 2 * SLICE):
+            pipe.execute_command("ZADD", key, *trip[start : start + 2 * SLICE])
+        pipe.execute()

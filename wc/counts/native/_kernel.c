@@ -193,43 +193,6 @@ pair_of(const Table *table, const Entry *entry)
     return Py_BuildValue("(NK)", word, (unsigned long long)entry->count);
 }
 
-/* Return the `most` rows before `last` as a list in reverse order, or NULL with an exception set. */
-static PyObject *
-pairs_of(const Table *table, const Row *last, Py_ssize_t most)
-{
-    PyObject *pairs = PyList_New(most);
-    for (Py_ssize_t i = 0; pairs && i < most; i++) {
-        PyObject *pair = pair_of(table, (--last)->entry);
-        if (!pair || PyList_SetItem(pairs, i, pair))
-            Py_CLEAR(pairs);
-    }
-    return pairs;
-}
-
-static PyObject *
-Table_top(TableObject *self, PyObject *argument)
-{
-    Py_ssize_t most = PyNumber_AsSsize_t(argument, PyExc_OverflowError);
-    if (most == -1 && PyErr_Occurred())
-        return NULL;
-    if (most < 0)
-        return PyErr_Format(PyExc_ValueError, "The number of top words cannot be negative, got %zd.", most);
-    if (begin(self))
-        return NULL;
-    const Table *table = &self->table;
-    if (most == 0 || (size_t)most > table->live)
-        most = (Py_ssize_t)table->live;
-    size_t many;
-    Row *rows;
-    Py_BEGIN_ALLOW_THREADS
-    rows = top_rows(table, (size_t)most, &many);
-    Py_END_ALLOW_THREADS
-    PyObject *pairs = rows ? pairs_of(table, rows + many, most) : PyErr_NoMemory();
-    free(rows);
-    self->busy = false;
-    return pairs;
-}
-
 /* rows(first, most): read up to `most` words, starting at slot `first`. Returns the next slot (0 when
  * done) and a list of (word, count) pairs. */
 static PyObject *
@@ -255,40 +218,6 @@ Table_rows(TableObject *self, PyObject *args)
     size_t next = number < all_slots(table) ? number : 0;
     self->busy = false;
     return rows ? Py_BuildValue("nN", (Py_ssize_t)next, rows) : NULL;
-}
-
-/* part(first, most): read up to `most` words, starting at slot `first`. Returns the next slot (0 when
- * done) and a flat list of alternating counts and words in descending order. */
-static PyObject *
-Table_part(TableObject *self, PyObject *args)
-{
-    Py_ssize_t first, most;
-    if (!PyArg_ParseTuple(args, "nn", &first, &most) || begin(self))
-        return NULL;
-    const Table *table = &self->table;
-    size_t number = first < 0 ? 0 : (size_t)first, found = 0;
-    size_t room = (size_t)most < table->live ? (size_t)most : table->live;
-    Row *rows = malloc((room + 1) * sizeof *rows);
-    Py_BEGIN_ALLOW_THREADS
-    for (; rows && number < all_slots(table) && found < room; number++)
-        if (table->entries[number].count)
-            rows[found++] = row_of(table, &table->entries[number], table->entries[number].count);
-    if (rows)
-        qsort(rows, found, sizeof *rows, compare_rows);
-    Py_END_ALLOW_THREADS
-    PyObject *part = rows ? PyList_New(2 * (Py_ssize_t)found) : PyErr_NoMemory();
-    for (Py_ssize_t i = 0; part && i < 2 * (Py_ssize_t)found; i++) {
-        const Entry *entry = rows[found - 1 - (size_t)i / 2].entry;
-        PyObject *item = i % 2 ? PyBytes_FromStringAndSize((const char *)word_of(table, entry),
-                                                           (Py_ssize_t)length_of(entry))
-                               : PyLong_FromUnsignedLongLong(entry->count);
-        if (!item || PyList_SetItem(part, i, item))
-            Py_CLEAR(part);
-    }
-    free(rows);
-    size_t next = number < all_slots(table) && found ? number : 0;
-    self->busy = false;
-    return part ? Py_BuildValue("nN", (Py_ssize_t)next, part) : NULL;
 }
 
 static PyObject *
@@ -341,15 +270,11 @@ static PyMethodDef Table_methods[] = {
      "Return the result of pack() and the words that may need NFC normalization or contain a byte order "
      "mark, each followed by a space."},
     {"clear", (PyCFunction)Table_clear, METH_NOARGS, "Remove all words."},
-    {"top", (PyCFunction)Table_top, METH_O, "Return the k most frequent words, or all words if k is 0."},
     {"rank", (PyCFunction)Table_rank, METH_O, "Sort the k most frequent words, and return a ranking for group()."},
     {"group", (PyCFunction)Table_group, METH_VARARGS,
      "group(ranking, start, end): Return the count at position `start`, and the next words with that count."},
     {"rows", (PyCFunction)Table_rows, METH_VARARGS,
      "rows(first, most): Return the next cursor (0 when done) and up to `most` (word, count) pairs."},
-    {"part", (PyCFunction)Table_part, METH_VARARGS,
-     "part(first, most): Return the next cursor (0 when done) and up to `most` words in descending order, "
-     "as a flat list of alternating counts and words."},
     {"get", (PyCFunction)Table_get, METH_O, "Return the count of a word."},
     {NULL, NULL, 0, NULL},
 };

@@ -73,13 +73,38 @@ sort_span(const Table *table, Span span, const Ranked *limit, uint64_t *random)
     }
 }
 
+/* Map a count to a logarithmic bucket. Buckets preserve order, and the counts in one bucket differ by at
+ * most one eighth. */
+static inline unsigned
+class_of(uint64_t count)
+{
+    unsigned shift = 60 - (unsigned)__builtin_clzll(count | 8); /* keep the four highest bits */
+    return 8 * shift + (unsigned)(count >> shift);
+}
+#define CLASSES (8 * 61 + 8)
+
+/* Return the lowest count that the top `most` words may have, so that rarer words need not be sorted. */
+static inline uint64_t
+lowest_count(const Table *table, size_t most)
+{
+    size_t words[CLASSES] = {0}, class = CLASSES - 1;
+    if (most >= table->live)
+        return 1;
+    for (size_t slot = 0, all = all_slots(table); slot < all; slot++)
+        words[class_of(table->entries[slot].count)]++;
+    for (size_t found = words[class]; found < most;)
+        found += words[--class];
+    return class < 8 ? class : (uint64_t)(8 + class % 8) << (class / 8 - 1);
+}
+
 /* Fill `ranking`, which must have room for all live words, so that it starts with the top `most`. */
 static inline void
 rank_words(const Table *table, Ranked *ranking, size_t most)
 {
+    uint64_t lowest = lowest_count(table, most);
     Span all = {ranking, ranking, 0};
     for (size_t slot = 0; slot < all_slots(table); slot++)
-        if (table->entries[slot].count)
+        if (table->entries[slot].count >= lowest)
             *all.end++ = (Ranked){table->entries[slot].count, slot};
     uint64_t random = table->random;
     sort_span(table, all, ranking + most, &random);
