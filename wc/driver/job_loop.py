@@ -132,7 +132,9 @@ class JobRun:
                 if not remove_damaged(self._store, self.spec.name, self.spec.origins):
                     raise
             polled = time.monotonic() - begun - self._work_seconds
-            time.sleep(max(self._interval.seconds, pacing.pause(polled, len(self.spec.origins))))
+            # Time spent on summing or compacting already gave the other drivers a turn to poll.
+            pause = pacing.pause(polled, len(self.spec.origins)) - self._work_seconds
+            time.sleep(max(self._interval.seconds, pause))
 
     def _turn(self) -> bool:
         """Run one iteration of the loop. Return True if the job has finished on this host."""

@@ -10,9 +10,8 @@ from wc.crdt.status import JobStatus
 SHORTEST, LONGEST, GROWTH = 0.02, 0.25, 1.5
 #: The maximum interval when a worker or another driver is about to finish.
 SHORT_POLL_SECONDS = 0.1
-#: If a fold takes at least SLOW_FOLD seconds, pause for BACK_OFF seconds. This lets deltas
-#: accumulate, and folding them in bulk costs half as much per delta.
-SLOW_FOLD, BACK_OFF = 0.05, 0.4
+#: If a fold takes at least this long, the sum is falling behind the workers, so poll again at once.
+SLOW_FOLD = 0.05
 
 
 class PollInterval:
@@ -33,7 +32,7 @@ class PollInterval:
         ``fold_seconds`` is how long the last update of the running sum took.
         """
         self.seconds = (
-            BACK_OFF if fold_seconds >= SLOW_FOLD else min(LONGEST, GROWTH * self.seconds)
+            SHORTEST if fold_seconds >= SLOW_FOLD else min(LONGEST, GROWTH * self.seconds)
         )
         total = sum(origin.total or 0 for origin in status.origins.values())
         if 0 < status.applied < total:

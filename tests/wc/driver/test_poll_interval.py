@@ -1,7 +1,7 @@
 """How often a driver polls, and since when nothing has changed."""
 
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
-from wc.driver.poll_interval import BACK_OFF, LONGEST, SHORTEST, SLOW_FOLD, PollInterval, StallTimer
+from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_FOLD, PollInterval, StallTimer
 
 
 def status(applied: int, total: int | None) -> JobStatus:
@@ -20,17 +20,9 @@ def test_rests_longer_while_there_is_nothing_new() -> None:
     assert rests[-1] == LONGEST
 
 
-def test_where_much_comes_it_gathers_first() -> None:
+def test_a_driver_that_is_behind_with_the_sum_does_not_pause() -> None:
     interval = PollInterval(0.0)
     interval.update(status(1, 1000), SLOW_FOLD, 10.0)
-    assert interval.seconds == BACK_OFF
-
-
-def test_folding_is_begun_early_enough_to_be_done_before_the_end() -> None:
-    interval = PollInterval(0.0)
-    interval.update(status(80, 100), 0.3, 2.0)  # half a second is to come
-    assert 0.09 < interval.seconds < 0.11
-    interval.update(status(90, 100), 0.3, 2.0)
     assert interval.seconds == SHORTEST
 
 
