@@ -79,3 +79,28 @@ def test_prepared_parts_stay_while_an_origin_that_may_have_begun_is_down(
     with pytest.raises(HostError, match="h1: is down"):
         submission.start(SimpleNamespace(inventory=None), request, print)  # type: ignore[arg-type]
     assert prepared == ["h1"]
+
+
+@pytest.mark.parametrize(
+    ("connection", "max_memory", "megabytes", "compressed"),
+    [
+        ("ssh", "auto", 60, False),
+        ("ssh", "auto", 70, True),
+        ("netns", "auto", 70, False),
+        ("netns", 1 << 28, 70, True),
+        ("netns", "auto", 1100, True),
+    ],
+)
+def test_counts_are_compressed_when_bandwidth_or_memory_matters(
+    connection, max_memory, megabytes, compressed
+):
+    inventory = SimpleNamespace(
+        workers=SimpleNamespace(per_host=2),
+        hosts=(),
+        redis_hosts=HOSTS,
+        cluster=SimpleNamespace(connection=connection),
+        redis=SimpleNamespace(max_memory=max_memory),
+    )
+    request = specifying.JobRequest("/in/*", "job", "whitespace", "strict", 1 << 20, shared=True)
+    shares = {"h1": [["/in/text", megabytes * 10**6, 1, "none", False]]}
+    assert specifying.specify(inventory, request, shares).compressed == compressed

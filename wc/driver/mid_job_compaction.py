@@ -32,6 +32,8 @@ MEMORY_PARTS = 4
 STREAM_BYTES = 2 << 20
 #: The typical size of a word and its count in a base, in bytes.
 WORD_BYTES = 27
+#: A base with fewer words than this is cheap to write, even if it saves no memory.
+MANY_WORDS = 100_000
 #: The normal interval between steps, and the delay after an error or an unproductive stream step.
 STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 
@@ -91,7 +93,7 @@ class MidJobCompaction:
 
         Raises Unavailable if the replica does not respond.
         """
-        if self._awaits_first_base(status) and not status.settled:
+        if words >= MANY_WORDS and self._awaits_first_base(status) and not status.settled:
             with suppress(Rejected):  # Redis is probably full, so compaction should not wait
                 self._store.note_growing(WORD_BYTES * words > self._largest_backlog(status))
 
@@ -100,7 +102,7 @@ class MidJobCompaction:
         self._shared.release()
 
     def _awaits_first_base(self, status: JobStatus) -> bool:
-        return self._spec.compressed and not any(o.through for o in status.origins.values())
+        return not self._spec.stream and not any(o.through for o in status.origins.values())
 
     def _largest_backlog(self, status: JobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""

@@ -16,6 +16,7 @@ from faultline.jobs.planning.deal_files import COMPRESSION, Row, files_per_split
 from faultline.jobs.state import job_names
 from faultline.jobs.state.job_names import JobError
 from provision.inventory.model import Inventory
+from wc.core.free_memory import free_memory
 from wc.jobs.reading import Reading
 from wc.jobs.spec import NAME, JobSpec
 from wc.jobs.stream import Stream
@@ -38,6 +39,9 @@ BATCH_BYTES, BATCH_SPLITS, BATCH_FILES = MIB, 256, 4096
 STREAM_SPLITS = 8
 #: Deltas are compressed if the input is at least this large.
 COMPRESSED_BYTES = 64 * MIB
+#: On one machine, deltas stay uncompressed until the input size times the number of replicas
+#: reaches this many bytes, or this share of the free memory. Deltas are about 1/4 of the input.
+LOCAL_BYTES, LOCAL_MEMORY_SHARE = 3072 * MIB, 0.25
 #: The delay before a stream starts sending, in seconds: a fixed amount plus an amount per input.
 START_DELAY, START_DELAY_PER_INPUT = 2.0, 20e-6
 
@@ -206,13 +210,23 @@ def specify(inventory: Inventory, request: JobRequest, shares: dict[str, list[Ro
         tasks=request.tasks,
         rules=1 if request.tasks else request.rules,
         manual_repair=request.repair == "manual",
-        compressed=total >= COMPRESSED_BYTES
+        compressed=_is_worth_compressing(inventory, total)
         and has_deltas
         and not (request.tasks or request.stream),
         encoding=reading.encoding,
         column=reading.column,
         utf16=request.utf16 or is_exposed,
     )
+
+
+def _is_worth_compressing(inventory: Inventory, input_bytes: int) -> bool:
+    """Return True if a job needs to save memory or bandwidth, at the cost of 10% of its speed."""
+    if input_bytes < COMPRESSED_BYTES:
+        return False
+    if inventory.cluster.connection == "ssh" or isinstance(inventory.redis.max_memory, int):
+        return True
+    limit = min(LOCAL_BYTES, LOCAL_MEMORY_SHARE * free_memory())
+    return input_bytes * len(inventory.redis_hosts) >= limit
 
 
 def _with_start_time(stream: Stream, inputs: int) -> Stream:

@@ -292,14 +292,15 @@ def test_a_view_follows_over_a_rebase_and_retractions(bench: Bench) -> None:
     assert dict(view.tally.items()) == total(range(1, 14), [1, 2, 3])
 
 
-@pytest.mark.parametrize(("distinct", "is_compacted"), [(1, True), (100_000, False)])
+@pytest.mark.parametrize(("distinct", "is_compacted"), [(1, True), (10_000, False)])
 def test_a_running_job_is_compacted_only_if_that_saves_memory(
     bench: Bench, distinct: int, is_compacted: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(mid_job_compaction, "STEP_SECONDS", 0)
+    monkeypatch.setattr(mid_job_compaction, "MANY_WORDS", 0)
     for replica in bench.replicas.all:
         replica.job(JOB).apply("h1", [(seq, delta.pack(content(seq))) for seq in range(1, 21)])
-    spec = JobSpec(JOB, "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0, compressed=True)
+    spec = JobSpec(JOB, "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
     own = bench.replicas.by_name["h1"]
     store = own.job(JOB)
     compaction = MidJobCompaction(bench.replicas, own, spec, Archive(tmp_path), max_bytes=1)
