@@ -92,7 +92,7 @@ class JobRun:
         )
         self._round_at = 0.0  # monotonic time of the next round
         self._agreed: object = None  # local status and unreachable hosts at the last convergence
-        self._work_seconds = 0.0  # time spent compacting and summing in this iteration
+        self._work_seconds = 0.0  # time spent compacting and getting the sum in this iteration
         self._report = ProgressReport(folder, replicas, self.own, spec.origins)
         self.outbox: Outbox
         self._manifest_written = 0
@@ -410,7 +410,10 @@ class JobRun:
         some counts.
         """
         if self._leadership.is_follower():
-            if (offered := self._leadership.take(status.digest)) is not None:
+            begun = time.monotonic()
+            offered = self._leadership.wait_for_sum(status.digest)
+            self._work_seconds += time.monotonic() - begun
+            if offered is not None:
                 self._counted = time.time()
                 log.info("%s: using the totals computed by another driver", self.spec.name)
                 return offered

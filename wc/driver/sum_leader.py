@@ -24,13 +24,15 @@ from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError, Tally
-from wc.driver.poll_interval import StallTimer
+from wc.driver.poll_interval import SHORTEST, StallTimer
 
 log = logging.getLogger(__name__)
 
 #: How long an up-to-date driver waits for the leader's sum or heartbeat, and the heartbeat
 #: interval.
 SUM_TIMEOUT, BEAT_SECONDS = 5.0, 1.0
+#: How long a driver polls for the sum before it returns to its other duties.
+WAIT_SECONDS = 0.5
 #: Wait for the leader only if the deltas and bases are at least this large. Smaller jobs are faster
 #: to sum locally.
 LEADER_BYTES = 8 << 20
@@ -148,6 +150,13 @@ class SumLeadership:
             log.error("%s: the totals from %s are corrupt: %s", self._job, leader.name, error)
             return None
         return Sum(tally, distinct)
+
+    def wait_for_sum(self, state: str) -> Sum | None:
+        """Like ``take``, but keep trying briefly, because the user is waiting for the result."""
+        deadline = time.monotonic() + WAIT_SECONDS
+        while (total := self.take(state)) is None and time.monotonic() < deadline:
+            time.sleep(SHORTEST)
+        return total
 
     def is_late(self, state: str) -> bool:
         """Return True if the driver should stop waiting for the leader's sum."""

@@ -8,12 +8,13 @@ the compacted counts.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import Generic, Protocol, TypeVar
 
 from wc.backends.redis.result_store import ResultStore
 from wc.core import bitmap
+from wc.core.flow.background_call import BackgroundCall
 from wc.core.flow.delta_batches import batches
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
@@ -63,13 +64,16 @@ class Fold(Generic[T]):
         """Update the sum from the replica, and return the number of splits processed."""
         new = 0
         self._batch.clear()  # discard leftovers from a failed refresh
-        for _ in range(TRIES):
-            self.incomplete.clear()
-            tally = self.tally
-            new += sum(self._refresh(store, origin) for origin in self._origins)
-            self._add_batch()
-            if self.tally is tally:  # otherwise the sum was reset and is missing earlier origins
-                break
+        # Large batches are added in a second thread while the next batch is being fetched.
+        self._adding = BackgroundCall("sum")
+        with closing(self._adding):
+            for _ in range(TRIES):
+                self.incomplete.clear()
+                tally = self.tally
+                new += sum(self._refresh(store, origin) for origin in self._origins)
+                self._add_batch()
+                if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
+                    break
         return new
 
     def _refresh(self, store: ResultStore, origin: str) -> int:
@@ -102,8 +106,10 @@ class Fold(Generic[T]):
             folded += len(deltas)
             batch_bytes = sum(len(delta) for _, _, delta in self._batch)
             if batch_bytes >= BATCH_BYTES or len(self._batch) >= BATCH_DOTS:
-                self._add_batch()
+                self._adding.run(partial(self._add, self._batch))
+                self._batch = []
         for deltas in batches(list(bitmap.members(retracted)), partial(store.contents, origin)):
+            self._adding.wait()
             for seq, delta in deltas:
                 self.tally.subtract(delta)
                 bitmap.add(subtracted, seq)
@@ -111,10 +117,14 @@ class Fold(Generic[T]):
         return bitmap.count(fresh) + bitmap.count(retracted), folded
 
     def _add_batch(self) -> None:
-        self.tally.add(*(delta for _, _, delta in self._batch))
-        for origin, seq, _ in self._batch:
+        self._adding.wait()
+        self._add(self._batch)
+
+    def _add(self, batch: list[tuple[str, int, bytes]]) -> None:
+        self.tally.add(*(delta for _, _, delta in batch))
+        for origin, seq, _ in batch:
             bitmap.add(self._added[origin], seq)
-        self._batch.clear()
+        batch.clear()
 
     def _covers(self, origin: str, dots: DotSets) -> bool:
         """Return True if the running sum is consistent with a host's compacted counts.
@@ -134,6 +144,7 @@ class Fold(Generic[T]):
         If the sum already includes splits from that host, it is reset first to avoid counting them
         twice.
         """
+        self._adding.wait()
         if any(self._added[origin]):
             self._begin()
         # The base may have changed after the dot sets were read, so read both together.
