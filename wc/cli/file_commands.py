@@ -19,7 +19,8 @@ from wc.cli.follow import watch
 from wc.core import work_log, worker_files
 from wc.core.config import Config
 from wc.core.files.printable import printable
-from wc.inputs import csv_check, expand, globs, record_batches, sample, split_reader
+from wc.inputs import expand, globs, sample, split_reader
+from wc.inputs.csv import csv_check, record_batches
 from wc.inputs.decompress import DECOMPRESSORS
 from wc.inputs.expand import InputError
 from wc.inputs.replaced import maybe_replaced

@@ -10,7 +10,8 @@ import re
 import tarfile
 from contextlib import suppress
 
-from wc.inputs import csv_check, encoding_check, storage
+from wc.inputs import encoding_check, storage
+from wc.inputs.csv import csv_check
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
 from wc.jobs.findings import Findings

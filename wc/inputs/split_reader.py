@@ -2,7 +2,7 @@
 
 A split must always produce the same counts, so the file's size and mtime are compared with the
 manifest before and after reading. A file forms a single split if it is compressed or if the
-tokenizer has to read it from the beginning. For parts of CSV files, see record_reader.py.
+tokenizer has to read it from the beginning. For parts of CSV files, see csv/record_reader.py.
 """
 
 from collections.abc import Generator, Iterable, Iterator

@@ -20,8 +20,8 @@ from wc.core.messages import plural, sentence
 from wc.core.redis_limits import LARGEST_VALUE
 from wc.counts import kernel
 from wc.inputs import split_reader
+from wc.inputs.csv.record_reader import RecordReader
 from wc.inputs.not_utf8 import explain
-from wc.inputs.record_reader import RecordReader
 from wc.inputs.shared_split_reader import SharedSplitReader
 from wc.inputs.split_reader import SplitReader
 from wc.inputs.transcoding import WrongEncoding

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import shlex
 import math
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from wc.counts import delta, kernel
-from wc.inputs.record_batches import record_batches
-from wc.inputs.record_reader import RecordReader
+from wc.inputs.csv.record_batches import record_batches
+from wc.inputs.csv.record_reader import RecordReader
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.reading import Reading
 from wc.verify import file_text, tweets

@@ -13,8 +13,9 @@ import pytest
 from tests.netns import poll
 from tests.wc.support import csv_truth
 from wc.counts import delta, kernel
-from wc.inputs import encodings, record_boundaries, record_reader
-from wc.inputs.record_boundaries import Boundaries
+from wc.inputs import encodings
+from wc.inputs.csv import record_boundaries, record_reader
+from wc.inputs.csv.record_boundaries import Boundaries
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
 from wc.text import csv_buffer

@@ -15,8 +15,8 @@ import pytest
 
 from tests.netns import CHECKOUT
 from wc.inputs import globs, storage
+from wc.inputs.csv.record_reader import RecordReader
 from wc.inputs.expand import InputError, expand
-from wc.inputs.record_reader import RecordReader
 from wc.inputs.split_reader import InputChanged, SplitReader
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.reading import Reading

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from wc.inputs import storage, tables
+from wc.inputs import storage
+from wc.inputs.csv import tables
 from wc.inputs.decompress import DECOMPRESSORS, decompressed
 from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
 from wc.jobs.findings import Findings, SkippedRows

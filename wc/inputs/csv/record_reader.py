@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 
 from wc.inputs import transcoding
-from wc.inputs.record_boundaries import Boundaries, Known, blocks, end_of_content
+from wc.inputs.csv.record_boundaries import Boundaries, Known, blocks, end_of_content
 from wc.inputs.replaced import inode_changed_ns
 from wc.inputs.split_reader import SplitReader, reading_at
 from wc.jobs.manifests.manifest import InputFile

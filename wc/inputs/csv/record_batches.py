@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from wc.core.files.printable import printable
 from wc.inputs import encodings, transcoding
-from wc.inputs.record_boundaries import blocks, end_of_content
+from wc.inputs.csv.record_boundaries import blocks, end_of_content
 from wc.jobs.reading import Reading
 from wc.text import tokenizers
 from wc.text.csv_header import BadRecord

@@ -1,0 +1,1 @@
+"""Check CSV files, and divide them at record boundaries."""
