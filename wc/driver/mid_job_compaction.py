@@ -138,8 +138,11 @@ class MidJobCompaction:
         if unfolded := sum(map(_unfolded, origins.values())):
             self._mean = sum(self._store.delta_bytes(list(origins)).values()) / unfolded
         if max_bytes < available and self._awaits_first_base(status) and not self.has_bases_ahead:
-            backlog = self._largest_backlog(status)
-            if backlog < max_bytes or (backlog < available and is_growing()):
+            if self._largest_backlog(status) < max_bytes:
+                return {}
+            if is_growing():
+                max_bytes = available  # compact only if the deltas would not fit otherwise
+            if max_bytes == math.inf:
                 return {}
         limits = {}
         longest = max(map(_remaining, origins.values()))
