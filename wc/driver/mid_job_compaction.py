@@ -27,6 +27,8 @@ log = logging.getLogger(__name__)
 
 #: Deltas may use up to 1/MEMORY_PARTS of Redis's memory. The rest is for bases and compaction.
 MEMORY_PARTS = 4
+#: The share of the memory that deltas may use if their bases would be just as large.
+GROWING_SHARE = 0.4
 #: Compact a stream's deltas when they reach this size. The threshold is lower than for other jobs
 #: because a stream can run indefinitely and every checkpoint has to save all of its deltas.
 STREAM_BYTES = 2 << 20
@@ -59,6 +61,7 @@ class MidJobCompaction:
         self._max_bytes = min(max_bytes, STREAM_BYTES) if spec.stream else max_bytes
         self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
         self._mean = 0.0  # average delta size in bytes
+        self._has_waited = False  # a growing vocabulary has delayed the first base
         self._step_at = 0.0  # monotonic seconds
         #: True if another compaction is expected during the job, in which case summing should wait.
         self.has_bases_ahead = False
@@ -108,6 +111,11 @@ class MidJobCompaction:
         """Estimate the most bytes of deltas that any one host has to compact."""
         return self._mean * max(map(_unfolded, status.origins.values()))
 
+    def _fits_uncompacted(self, status: JobStatus) -> bool:
+        """Return True if Redis is expected to have room for all of the job's deltas."""
+        splits = sum(_unfolded(origin) + _remaining(origin) for origin in status.origins.values())
+        return not self._memory or self._mean * splits < GROWING_SHARE * self._memory
+
     def _fold(self, limits: dict[str, int]) -> int | None:
         self.has_bases_ahead = bool(limits)
         if self._shared.kept in limits:
@@ -138,12 +146,13 @@ class MidJobCompaction:
         if unfolded := sum(map(_unfolded, origins.values())):
             self._mean = sum(self._store.delta_bytes(list(origins)).values()) / unfolded
         if max_bytes < available and self._awaits_first_base(status) and not self.has_bases_ahead:
-            if self._largest_backlog(status) < max_bytes:
+            if (backlog := self._largest_backlog(status)) < max_bytes:
                 return {}
-            if is_growing():
-                max_bytes = available  # compact only if the deltas would not fit otherwise
-            if max_bytes == math.inf:
+            if self._fits_uncompacted(status) and is_growing():
+                self._has_waited = True
                 return {}
+            if self._has_waited:  # catching up pays off only if much of the job remains
+                max_bytes = backlog
         limits = {}
         longest = max(map(_remaining, origins.values()))
         for name, origin in origins.items() if self._mean else ():
