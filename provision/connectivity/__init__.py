@@ -1,0 +1,1 @@
+"""The last step of provisioning, which tests the network. It runs on the controller."""
