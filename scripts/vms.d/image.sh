@@ -7,12 +7,13 @@
 
 mirror=${FAULTLINE_VMS_MIRROR:-http://deb.debian.org/debian}
 image=$vms/image
+boot_seconds=600
 image_size=4G # The file is sparse, so unused space is free.
 
 # The machines cannot reach a package mirror, so preinstall everything that provisioning needs.
 image_packages=(
     linux-image-cloud-amd64 initramfs-tools systemd systemd-sysv libpam-systemd dbus udev kmod
-    openssh-server sudo python3 redis-server redis-tools iptables iproute2 iputils-ping
+    openssh-server sudo python3 redis-server redis-tools iptables nftables iproute2 iputils-ping
     procps psmisc less ca-certificates bible-kjv bible-kjv-text perl-doc
 )
 
@@ -60,6 +61,12 @@ configure_image() {
     echo 'MODULES=list' >"$root/etc/initramfs-tools/conf.d/machines"
     printf '%s\n' virtio_pci virtio_blk ext4 >>"$root/etc/initramfs-tools/modules"
     echo '/dev/vda / ext4 defaults,noatime 0 1' >"$root/etc/fstab"
+
+    # Under emulation on a busy computer, finding a disk can take minutes. systemd 252 reads the
+    # device timeout only from this file, not from the kernel command line.
+    mkdir -p "$root/etc/systemd/system.conf.d"
+    printf '%s\n' '[Manager]' Default{DeviceTimeout,TimeoutStart}Sec="$boot_seconds" \
+        >"$root/etc/systemd/system.conf.d/timeouts.conf"
 
     # Each machine gets its own host keys later, and Redis is started by provisioning.
     rm -f "$root"/etc/ssh/ssh_host_*

@@ -7,10 +7,6 @@
 # shellcheck shell=bash
 
 probe_seconds=20
-boot_seconds=600
-# Under emulation on a busy computer, systemd may need a minute to find a disk.
-boot_options="net.ifnames=0 panic=1
-    systemd.default_device_timeout_sec=$boot_seconds systemd.default_timeout_start_sec=$boot_seconds"
 
 pid_of() { # NAME: Print the machine's PID, or fail if it is not running.
     local pid
@@ -86,9 +82,9 @@ start_machine() { # NAME
     make_own_disk "$1"
     "${low_priority[@]}" "${enter[@]}" qemu-system-x86_64 -name "$1" -daemonize -pidfile "$folder/pid" \
         -accel "$accelerator" -cpu "$cpu" -smp "$cpus" -m "$memory" \
-        -display none -nodefaults -no-reboot -serial "file:$folder/console.log" \
+        -display none -nodefaults -serial "file:$folder/console.log" \
         -kernel "$image/vmlinuz" -initrd "$image/initrd" \
-        -append "root=/dev/vda rw console=ttyS0 systemd.hostname=$1 ${boot_options//$'\n'/}" \
+        -append "root=/dev/vda rw console=ttyS0 systemd.hostname=$1 net.ifnames=0 panic=1" \
         -drive "file=$folder/disk.qcow2,format=qcow2,if=none,id=root,discard=unmap" \
         -drive "file=$folder/own.tar,format=raw,if=none,id=own,readonly=on" \
         -device virtio-blk-pci,drive=root -device virtio-blk-pci,drive=own,serial=own \
@@ -102,7 +98,7 @@ start_machine() { # NAME
 }
 
 is_reachable() { # NAME: Succeed if we can log in over SSH.
-    ssh -F "$vms/ssh_config" -o ConnectTimeout=5 "$1" true </dev/null 2>"$vms/$1/ssh.log"
+    ssh -F "$vms/ssh_config" -o ConnectTimeout=30 "$1" true </dev/null 2>"$vms/$1/ssh.log"
 }
 
 wait_for_machine() { # NAME

@@ -103,3 +103,22 @@ def test_without_machines_status_ssh_and_down_say_so(tmp_path: Path) -> None:
     # If one takes them down, expect no complaint and nothing left
     assert vms("down", folder=folder).returncode == 0
     assert not list(tmp_path.iterdir())
+
+
+def test_an_edited_inventory_is_never_lost(tmp_path: Path) -> None:
+    def run(step: str, machines: str = "/machines") -> None:
+        script = f"set -eu; names=(v1); . {VMS}.d/network.sh; . {VMS}.d/inventory.sh; {step}"
+        settings = {"project": str(tmp_path), "vms": machines, "default_vms": "/machines"}
+        subprocess.run(["bash", "-c", script], env=os.environ | settings, check=True)
+
+    # Given a generated inventory that the user has edited
+    inventory = tmp_path / "inventory-vms.toml"
+    run("write_inventory")
+    edited = inventory.read_text() + "[redis]\ntls = true\n"
+    inventory.write_text(edited)
+    # If the machines are started again and then removed, expect the edit to remain
+    run("write_inventory; remove_inventory")
+    assert inventory.read_text() == edited
+    # If other machines are started and removed, expect only a copy of the edited file to remain
+    run("write_inventory; remove_inventory", "/others")
+    assert [file.read_text() for file in tmp_path.iterdir()] == [edited]
