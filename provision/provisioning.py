@@ -1,6 +1,6 @@
 """`fab provision`: set up all hosts in parallel and start their programs.
 
-It creates any network namespaces, gathers facts from every host, chooses the shared passwords and
+It creates any network namespaces, gathers facts from every host, chooses the shared secrets and
 applies each host's plan in a separate thread. An interrupted run can safely be repeated, and skips
 the steps that already completed.
 """
@@ -18,6 +18,7 @@ from provision.agent.inspection import Inspect
 from provision.connect import placement
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
+from provision.connectivity.ports import check_ports
 from provision.exclusive import ProvisionError, cluster_lock, exclusive_hosts
 from provision.host import disk, namespaces
 from provision.host.actions import PreconditionError
@@ -26,8 +27,9 @@ from provision.host.gathering.facts import Facts, gather
 from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
 from provision.host.programs import readiness
-from provision.host.redis_users import USERS
-from provision.host.secrets import Secrets, majority_hashes, missing_secrets
+from provision.host.secrets import passwords, tls
+from provision.host.secrets.files import Identity
+from provision.host.secrets.survey import Survey
 from provision.host.site import Site, software
 from provision.inventory.model import Host, Inventory, InventoryError
 from provision.inventory.programs import shell_problems
@@ -59,16 +61,21 @@ def provision(
         if capabilities(inventory).has_namespace:
             _namespaces(inventory, hosts, options, reporter, tallies)
         with exclusive_hosts(cluster, hosts):
-            secrets, facts = run.prepare(hosts, tallies)
-            if inventory.cluster.counting and inventory.redis.replication == "wait":
-                run.require_one_release(facts, tallies)
+            facts = run.on_each(run.facts, hosts, tallies)
+            if facts and inventory.cluster.counting:
+                others = [host for host in inventory.hosts if host not in hosts]
+                excluded = split_results(cluster.each(run.facts, others))[0]
+                run.choose_secrets(facts, excluded)
+                if inventory.redis.replication == "wait":
+                    run.require_one_release(facts, excluded, tallies)
             run.note_orphans(facts)
             run.on_each(
-                lambda host: run.apply(host, facts[host.name], secrets, tallies[host.name]),
+                lambda host: run.apply(host, facts[host.name], tallies[host.name]),
                 [host for host in hosts if host.name in facts],
                 tallies,
             )
             run.await_programs(facts, tallies)
+            check_ports(cluster, tallies, facts, reporter, dry_run=options.check)
     return tallies
 
 
@@ -79,6 +86,8 @@ class _Provisioning:
         self.cluster, self.inventory = cluster, cluster.inventory
         self.options, self.reporter = options, reporter
         self.orphans: list[Host] = []
+        self.secrets = passwords.Secrets({}, lambda *_: b"")
+        self.identities: dict[Host, Identity] = {}
 
     def on_each(
         self, work: Callable[[Host], T], hosts: list[Host], tallies: dict[str, StepCounts]
@@ -132,30 +141,22 @@ class _Provisioning:
         python = shlex.quote(facts.python_path)
         return replace(facts, **self.cluster.call(host, request, python=python, outside=outside))
 
-    def prepare(
-        self, hosts: list[Host], tallies: dict[str, StepCounts]
-    ) -> tuple[Secrets, dict[str, Facts]]:
-        """Return the cluster's shared secrets and the facts for each reachable host."""
-        facts = self.on_each(self.facts, hosts, tallies)
-        if not self.inventory.cluster.counting:
-            return Secrets({}, lambda *_: b""), facts
-        hashes = majority_hashes(self._in_order(facts), self._secret_path)
-        others = [host for host in self.inventory.hosts if host not in hosts]
-        all_facts = dict(facts)
-        if facts and others and len(hashes) < len(USERS):
-            other_tallies = {other.name: StepCounts() for other in others}
-            all_facts |= self.on_each(self.facts, others, other_tallies)
-            hashes = majority_hashes(self._in_order(all_facts), self._secret_path)
-        silent = [host.name for host in self.inventory.hosts if host.name not in all_facts]
-        if facts and silent and (lost := missing_secrets(hashes, all_facts.values())):
-            raise ProvisionError(
-                f"Cannot reach {', '.join(silent)}, which may hold the only copy of the cluster's"
-                f" Redis passwords for {', '.join(lost)}. Bring each unreachable host back up, or"
-                " remove it from the inventory if it was never provisioned or is gone for good."
-            )
-        return Secrets(hashes, lambda user, digest: self._fetch(all_facts, user, digest)), facts
+    def choose_secrets(self, facts: dict[str, Facts], excluded: dict[str, Facts]) -> None:
+        """Choose the passwords and certificates. `excluded` covers the hosts outside `--limit`."""
+        known = self._in_order(facts | excluded)
+        survey = Survey(
+            self.inventory, known, lambda host, path: self.cluster.connector(host).get(path)
+        )
+        hosts = [self.inventory.host(name) for name in facts]
+        try:
+            self.secrets = passwords.choose(survey)
+            self.identities = tls.plan(survey, hosts, self.reporter.note)
+        except PreconditionError as error:
+            raise ProvisionError(str(error)) from None
 
-    def require_one_release(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
+    def require_one_release(
+        self, facts: dict[str, Facts], excluded: dict[str, Facts], tallies: dict[str, StepCounts]
+    ) -> None:
         """Raise ProvisionError unless all hosts run the same Redis release.
 
         The releases must match because a replica cannot load a snapshot from a newer primary, and
@@ -177,9 +178,8 @@ class _Provisioning:
             for host in bare:
                 del facts[host.name]
             facts |= installed
-        others = [host for host in self.inventory.hosts if host.name not in tallies]
-        answers = self._in_order(facts | split_results(self.cluster.each(self.facts, others))[0])
-        releases = {name: one.server_version for name, one in answers.items() if one.server}
+        answers = self._in_order(facts | excluded)
+        releases = {host.name: one.server_version for host, one in answers.items() if one.server}
         if len(set(releases.values())) > 1:
             named = ", ".join(f"{name} has {release}" for name, release in releases.items())
             raise ProvisionError(
@@ -197,8 +197,8 @@ class _Provisioning:
                 " inventory. Run `fab destroy --orphans` to remove it."
             )
 
-    def apply(self, host: Host, facts: Facts, secrets: Secrets, tally: StepCounts) -> None:
-        site = Site(self.inventory, host, secrets, self.orphans)
+    def apply(self, host: Host, facts: Facts, tally: StepCounts) -> None:
+        site = Site(self.inventory, host, self.secrets, self.orphans, self.identities.get(host))
         plan = Plan(
             self.cluster.connector(host),
             lambda: self.facts(host),
@@ -247,21 +247,8 @@ class _Provisioning:
                 self.reporter.event(host.name, "would" if self.options.check else "changed", text)
             self.reporter.step(host.name, "")
 
-    def _secret_path(self, name: str, user: str) -> str:
-        return f"{self.inventory.folder(self.inventory.host(name))}/etc/secrets/{user}"
-
-    def _in_order(self, facts: dict[str, Facts]) -> dict[str, Facts]:
-        return {host.name: facts[host.name] for host in self.inventory.hosts if host.name in facts}
-
-    def _fetch(self, facts_by_host: dict[str, Facts], user: str, digest: str) -> bytes:
-        for name, facts in facts_by_host.items():
-            path = self._secret_path(name, user)
-            file = facts.paths.get(path)
-            if file is not None and file.sha256 == digest:
-                return self.cluster.connector(self.inventory.host(name)).get(path)
-        raise ProvisionError(
-            f"The {user} password changed during provisioning. Run `fab provision` again."
-        )
+    def _in_order(self, facts: dict[str, Facts]) -> dict[Host, Facts]:
+        return {host: facts[host.name] for host in self.inventory.hosts if host.name in facts}
 
 
 def _namespaces(

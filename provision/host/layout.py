@@ -93,6 +93,7 @@ def managed_paths(inventory: Inventory, host: Host) -> list[str]:
         *(f"{folder}/{name}" for name in inside),
         *(f"{folder}/etc/{name}" for name in etc),
         *(secret_path(folder, user) for user in (*USERS, CREDENTIALS)),
+        *tls_paths(folder),
         *(path for name in programs for path in start_files(folder, name)),
         *(
             path(folder, name)
@@ -113,8 +114,31 @@ CREDENTIALS = "credentials"
 
 
 def secret_path(folder: str, user: str) -> str:
-    """Return the path of a Redis user's password file in a host's data directory."""
+    """Return the path of a secret. A password file is named after its Redis user."""
     return f"{folder}/etc/secrets/{user}"
+
+
+#: The private keys in etc/secrets/. The client and server keys differ only in their owner.
+CA_KEY, CLIENT_KEY, SERVER_KEY = "ca.key", "client.key", "server.key"
+
+
+def tls_folder(folder: str) -> str:
+    return f"{folder}/etc/tls"
+
+
+def tls_files(folder: str, key: str = CLIENT_KEY) -> dict[str, str]:
+    """Return the paths that a program needs for TLS, in the format of the JSON config files."""
+    return {
+        "ca": f"{tls_folder(folder)}/ca.crt",
+        "certificate": f"{tls_folder(folder)}/host.crt",
+        "key": secret_path(folder, key),
+    }
+
+
+def tls_paths(folder: str) -> list[str]:
+    """Return all paths that exist only while TLS is on."""
+    keys = (secret_path(folder, name) for name in (SERVER_KEY, CA_KEY))
+    return [tls_folder(folder), *tls_files(folder).values(), *keys]
 
 
 def user_comment(cluster: str) -> str:

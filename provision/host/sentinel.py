@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from provision.host import operations, templates
 from provision.host.actions import Action
 from provision.host.gathering.facts import Facts
-from provision.host.layout import secret_path
+from provision.host.layout import SERVER_KEY, secret_path, tls_files
 from provision.host.supervisord.supervision import REDIS, SENTINEL
 from provision.inventory.model import Host, Inventory
 
@@ -71,4 +71,6 @@ def _setup(inventory: Inventory, host: Host, program: str) -> bytes:
         "sentinels": addresses(servers, inventory.redis.sentinel_port),
         "down_after": DOWN_AFTER_SECONDS,
     }
+    if inventory.redis.tls:
+        setup["tls"] = tls_files(data, SERVER_KEY)
     return (json.dumps(setup, indent=2) + "\n").encode()

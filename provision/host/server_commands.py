@@ -17,6 +17,8 @@ from provision.system_programs import NOBODY
 
 #: How long to wait for a node to start, in tenths of a second.
 START_POLLS = 100
+#: How a server without TLS rejects a TLS setting, in Redis 7.0 and in later versions.
+NO_TLS = "-e 'Bad directive' -e 'Failed finding TLS support'"
 
 
 def named_server(inventory: Inventory) -> str:
@@ -65,8 +67,12 @@ def admin(inventory: Inventory) -> str:
 
 def version_command(inventory: Inventory) -> str:
     """Return a command that prints the version of the hosts' Redis server."""
+    return f"{_run_server(inventory)} --version"
+
+
+def _run_server(inventory: Inventory) -> str:
     before = _as_nobody(inventory) if named_server(inventory) else ""
-    return f"{before} {server(inventory)} --version"
+    return f"{before} {server(inventory)}"
 
 
 def _as_nobody(inventory: Inventory) -> str:
@@ -106,7 +112,25 @@ def problems_script(inventory: Inventory) -> str:
         )
         is_reported = f'[ ! -f {path} ] || [ -n "$({_unsafe_paths_script(inventory, path)})" ]'
         checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
+    if redis.tls:
+        checks.append(_tls_problem_script(inventory))
     return "; ".join(checks) or ":"
+
+
+def _tls_problem_script(inventory: Inventory) -> str:
+    """Return a script that prints a message if the Redis server was built without TLS.
+
+    `--version` does not say, so the script starts the server with a TLS setting. The server has no
+    port to listen on, and exits immediately either way.
+    """
+    problem = shlex.quote(
+        "was built without TLS, but [redis] tls is true. Set [redis] server to a Redis that was"
+        " built with BUILD_TLS=yes, such as Debian's or conda-forge's."
+    )
+    return (
+        f"LC_ALL=C {_run_server(inventory)} --port 0 --tls-replication yes 2>&1"
+        f" | grep -q {NO_TLS} && echo {server(inventory)} {problem}"
+    )
 
 
 def trial(inventory: Inventory) -> str:

@@ -21,44 +21,34 @@ from provision.build.cache import version
 from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
-from provision.host import disk, operations, sentinel, server_commands, templates
+from provision.host import disk, operations, sentinel, server_commands, templates, wc_config
 from provision.host.actions import Action, Command, NoOp, PreconditionError, Step
 from provision.host.gathering.fact_commands import redis_failure
 from provision.host.gathering.facts import Facts
 from provision.host.layout import (
-    CREDENTIALS,
     FORMAT,
     ROSTER,
-    cuts_folder,
+    SERVER_KEY,
     program_names,
     scales,
-    secret_path,
+    tls_files,
     unit_name,
     unit_path,
     user_comment,
 )
 from provision.host.plan import Stage
 from provision.host.programs import isolation, steps
-from provision.host.redis_users import PROGRAMS, USERS, commands
-from provision.host.secrets import Secrets
+from provision.host.redis_users import USERS, commands
+from provision.host.secrets import files as secret_files
+from provision.host.secrets.passwords import Secrets
 from provision.host.supervisord import supervision
-from provision.host.supervisord.supervision import (
-    DRIVER,
-    REDIS,
-    RELOAD,
-    REPAIR,
-    SENTINEL,
-    UPDATE,
-    WORKERS,
-)
+from provision.host.supervisord.supervision import DRIVER, REDIS, RELOAD, REPAIR, UPDATE, WORKERS
 from provision.inventory.model import Host, Inventory
 
 REDIS_AT_LEAST = (7, 0, 0)  # the first version with function libraries
 REDIS_WAIT_SECONDS = 60
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.
 JOIN_SECONDS = 120
-#: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".
-SOONEST_CHECKPOINT = 10
 #: By default, the Redis servers on a machine share this fraction of its memory. Each server's limit
 #: is rounded down to a multiple of MEMORY_STEP bytes.
 MEMORY_SHARE, MEMORY_STEP = 0.6, 64 << 20
@@ -70,14 +60,20 @@ _cached_bundle = lru_cache(maxsize=8)(bundle)
 class Site:
     """The provisioning stages for one host.
 
-    `orphans` lists hosts that belong to the cluster but are no longer in the inventory.
+    `orphans` lists hosts that belong to the cluster but are no longer in the inventory. `identity`
+    has the host's keys and certificates, or is None if TLS is off.
     """
 
     def __init__(
-        self, inventory: Inventory, host: Host, secrets: Secrets, orphans: Sequence[Host] = ()
+        self,
+        inventory: Inventory,
+        host: Host,
+        secrets: Secrets,
+        orphans: Sequence[Host] = (),
+        identity: secret_files.Identity | None = None,
     ) -> None:
         self.inventory, self.host, self.secrets = inventory, host, secrets
-        self.orphans = orphans
+        self.orphans, self.identity = orphans, identity
         self.folder = inventory.folder(host)
         self.environments = f"{inventory.cluster_folder(host)}/env"
         self.counting = inventory.cluster.counting
@@ -167,15 +163,22 @@ class Site:
         driver = (DRIVER,) if self.is_origin else ()
         repair = (REPAIR,) if self.repairs else ()
         readers = (*driver, *repair, WORKERS)
+        clients = secret_files.Reader(self.inventory.worker_user, group, readers)
         if self.counting:
             yield Step("secrets")
-            yield from self._secret_files(facts, readers)
+            yield from secret_files.passwords(
+                facts, self.inventory, self.host, self.secrets, clients
+            )
+        if self.identity:
+            yield Step("certificates")
+            yield from secret_files.tls(facts, self.inventory, self.host, self.identity, clients)
         yield Step("configuration")
         yield from steps.files(facts, self.inventory, self.host, group, self._packages(facts))
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
+        content = wc_config.render(self.inventory, self.host)
         config = operations.file(
-            facts, f"{etc}/wc.json", self._config(), group=group, mode=0o640, notify=readers
+            facts, f"{etc}/wc.json", content, group=group, mode=0o640, notify=readers
         )
         if self.has_redis:
             if not self._had_redis(facts):
@@ -204,35 +207,6 @@ class Site:
             path = unit_path(self.inventory.cluster.name)
             yield from operations.file(facts, path, content, notify=(RELOAD,))
 
-    def _secret_files(self, facts: Facts, readers: tuple[str, ...]) -> Iterator[Action]:
-        redis, worker = self.inventory.redis_user, self.inventory.worker_user
-        group = self._worker_group(facts)
-        owners = dict.fromkeys(PROGRAMS, (worker, group, readers))
-        owners[sentinel.USER] = (redis, redis, (REDIS, SENTINEL) if self.has_sentinel else ())
-        for user in USERS:
-            owner, group_of_owner, notify = owners.get(user, ("root", "root", ()))
-            yield from operations.file(
-                facts,
-                secret_path(self.folder, user),
-                lambda user=user: self.secrets.value(user),  # type: ignore[misc]
-                sha256=self.secrets.hashes[user],
-                owner=owner,
-                group=group_of_owner,
-                mode=0o600,
-                secret=True,
-                notify=notify,
-            )
-        yield from operations.file(
-            facts,
-            secret_path(self.folder, CREDENTIALS),
-            self.inventory.credentials(),
-            owner=worker,
-            group=group,
-            mode=0o600,
-            secret=True,
-            notify=readers,
-        )
-
     def programs(self, facts: Facts) -> Iterator[Action]:
         # If counting is off, the log may belong to a user program named redis.
         is_damaged = facts.damaged and self.counting
@@ -253,6 +227,8 @@ class Site:
             self._save_redis(),
             [program.name for program in self.inventory.programs_of(self.host)],
         )
+        if not self.inventory.redis.tls:
+            yield from secret_files.no_tls(facts, self.folder)
         yield from supervision.no_stale_faults(facts, self.folder)
         cluster_folder = self.inventory.cluster_folder(self.host)
         current = self._environment(facts)
@@ -399,6 +375,7 @@ class Site:
             "isolation": shlex.join(isolation.for_programs(self.inventory, self.host)),
             "worker_user": self.inventory.worker_user,
             "redis_user": self.inventory.redis_user,
+            "tls_files": tls_files(self.folder, SERVER_KEY),
             "hashes": self.secrets.hashes,
             "commands": {
                 user: commands(user, facts.redis, self.inventory.redis.replication)
@@ -406,47 +383,6 @@ class Site:
                 if user != "admin"
             },
         }
-
-    def _config(self) -> bytes:
-        """Generate the wc.json configuration file, which refers to secrets only by path."""
-        inventory = self.inventory
-        redis, port = inventory.redis, inventory.redis.port
-        by_cost = redis.checkpoint_seconds == "auto"
-        seconds = SOONEST_CHECKPOINT if by_cost else redis.checkpoint_seconds
-        config = {
-            "format": FORMAT,
-            "version": version(),
-            "cluster": inventory.cluster.name,
-            "host": self.host.name,
-            "data": self.folder,
-            "jobs": f"{self.folder}/jobs",
-            "log": f"{self.folder}/log",
-            "replication": inventory.redis.replication,
-            "replicas": sentinel.addresses(inventory.replicas, port),
-            "servers": sentinel.addresses(inventory.redis_hosts, port),
-            "origins": [host.name for host in inventory.origins],
-            "secrets": {user: secret_path(self.folder, user) for user in ("admin", *PROGRAMS)},
-            "credentials": secret_path(self.folder, CREDENTIALS),
-            "workers_per_host": inventory.workers.per_host,
-            "workers_most": inventory.workers.max_per_host,
-            "lease_seconds": inventory.workers.lease_seconds,
-            "max_deliveries": inventory.workers.max_deliveries,
-            "write_quorum": inventory.workers.write_quorum,
-            "shared_files": inventory.job.shared_files,
-            "adopt_after_seconds": inventory.job.adopt_after,
-            "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
-            "checkpoint_by_cost": by_cost,
-            "compact_after_seconds": inventory.redis.compact_after,
-            "compact_bytes": inventory.redis.compact_bytes,
-            "repair_interval_seconds": inventory.repair.interval_seconds,
-            "repair_bytes_per_second": inventory.repair.bytes_per_second,
-        }
-        if not self.has_firewall:
-            config["cuts"] = cuts_folder(self.folder)
-        if self.has_sentinel:
-            port = inventory.redis.sentinel_port
-            config["sentinels"] = sentinel.addresses(inventory.redis_hosts, port)
-        return (json.dumps(config, indent=2) + "\n").encode()
 
 
 @lru_cache(maxsize=8)

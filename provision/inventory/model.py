@@ -84,6 +84,7 @@ class RedisSettings:
     max_memory: int | str
     compact_after: int
     compact_bytes: int
+    tls: bool = False
 
 
 @dataclass(frozen=True)

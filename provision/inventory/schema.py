@@ -37,6 +37,7 @@ TABLES: dict[str, dict[str, fields.Field]] = {
             default="crdt",
         ),
         "sentinel_port": fields.number(1, 65535, default=26379),
+        "tls": fields.boolean(default=False),
         "server": fields.absolute_path(default=""),  # default: the system's Redis
         "raft_server": fields.absolute_path(default=""),
         "raft_module": fields.absolute_path(default=""),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from base64 import b64decode
 from collections.abc import Iterable
 
 from provision import system_programs
@@ -13,7 +14,7 @@ from provision.host import server_commands
 from provision.host.exposure import exposed_script
 from provision.host.gathering import facts
 from provision.host.gathering.facts import Fact
-from provision.host.layout import ROSTER
+from provision.host.layout import ROSTER, tls_files
 from provision.inventory.model import Host, Inventory
 
 #: Prints the machine's total memory and its cgroup limit (v2 or v1), in bytes.
@@ -111,6 +112,9 @@ def host_facts(inventory: Inventory, host: Host, managed: Iterable[str]) -> list
         Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), facts.words),
         Fact("roster", f"cat {inventory.cluster_folder(host)}/*/etc/{ROSTER}", facts.roster),
         Fact("config", f"cat {etc}/wc.json", facts.library),
+        Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
+        Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
+        Fact("clock", "date +%s", facts.least),
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
         Fact(
             "redis_users",

@@ -74,6 +74,8 @@ class Facts:
     - `append_only`: the `appendonly` value in redis.conf, or "" if the file is missing.
     - `redis_users`: the users in users.acl.
     - `config`: the contents of wc.json.
+    - `ca_certificate`, `host_certificate`: the contents of the TLS certificate files.
+    - `clock`: the host's time, in seconds since the epoch.
     - `disk`: the keywords printed by `disk_script`.
     - `stale`: whether the host has changed since these facts were gathered.
     """
@@ -108,6 +110,9 @@ class Facts:
     append_only: str = ""
     redis_users: frozenset[str] = frozenset()
     config: dict[str, Any] = field(default_factory=dict)
+    ca_certificate: bytes = b""
+    host_certificate: bytes = b""
+    clock: int = 0
     disk: frozenset[str] = frozenset()
     stale: bool = False
 

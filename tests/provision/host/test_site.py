@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from provision.host import templates
+from provision.host import templates, wc_config
 from provision.host.actions import PreconditionError
 from provision.host.gathering.facts import Facts
 from provision.host.layout import FORMAT, program_names
 from provision.host.redis_users import USERS
-from provision.host.secrets import Secrets, missing_secrets
+from provision.host.secrets.passwords import Secrets, missing_secrets
 from provision.host.site import Site, check_format
 from provision.inventory.model import load
 from wc.core import versions
@@ -73,7 +73,7 @@ def test_a_background_repair_where_replicas_can_differ(
         programs = templates.render("programs.conf", site._values(Facts(), "/env")).decode()
         assert ("-m wc.replication.anti_entropy" in programs) == runs
         assert ("repair" in program_names(inventory, host)) == runs
-        config: dict[str, Any] = json.loads(site._config())
+        config: dict[str, Any] = json.loads(wc_config.render(inventory, site.host))
         assert config["repair_interval_seconds"] == inventory.repair.interval_seconds
         assert config["repair_bytes_per_second"] == 8 << 20
 
@@ -102,7 +102,7 @@ def test_extra_workers_where_a_driver_may_ask_for_them(
         for part in ("[eventlistener:", "[program:extra-workers]", "stdout_capture_maxbytes"):
             assert (part in programs) == (host.name in scaled), part
         assert ("scaler" in program_names(inventory, host)) == (host.name in scaled)
-        config: dict[str, Any] = json.loads(site._config())
+        config: dict[str, Any] = json.loads(wc_config.render(inventory, site.host))
         assert config["workers_per_host"] == 2
         assert config["workers_most"] == inventory.workers.max_per_host
 
@@ -174,7 +174,7 @@ def test_what_redis_keeps_on_disk(tmp_path: Path, keys: str, lines: list[str]) -
     values = site._values(replace(Facts(), redis=(7, 0, 15)), "/env")
     rendered = templates.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
-    config = json.loads(site._config())
+    config = json.loads(wc_config.render(inventory, site.host))
     assert config["checkpoint_seconds"] == {"": 10, "checkpoint_seconds = 5": 5}.get(keys, 0)
     assert config["checkpoint_by_cost"] == ("checkpoint_seconds" not in keys)
     driver = next(line for line in _acl(values) if line.startswith("user driver"))
