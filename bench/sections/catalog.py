@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.sections import databases, growth, histories, kernels, scale
+from bench.sections import databases, growth, histories, kernels, scale, tls
 from bench.suite import systems
 from bench.suite.cases import (
     BEFORE,
@@ -168,6 +168,7 @@ SECTIONS = {
     "growth": growth.growth,
     "scale": scale.scale,
     "histories": histories.histories,
+    "tls": tls.tls,
 }
 
 

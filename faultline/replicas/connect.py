@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from contextlib import suppress
 from typing import TypedDict
@@ -19,6 +20,8 @@ class Place(TypedDict):
     """Connection details for a host's Redis.
 
     ``enter`` is the prefix to put before a command so that the command can reach the Redis server.
+    If the cluster uses TLS, ``tls`` has the paths of the "ca", "certificate" and "key" files that a
+    client needs to connect to ``address``. The socket does not need them.
     """
 
     host: str
@@ -28,6 +31,7 @@ class Place(TypedDict):
     user: str
     password_file: str
     enter: str
+    tls: dict[str, str] | None
 
 
 def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Place]:
@@ -44,9 +48,12 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
         "user": USER,
         "password_file": secret_path(folder, USER),
         "enter": _enter(inventory, target),
+        "tls": None,
     }
     with JobHosts(inventory) as cluster:
         _check(cluster, target, place)
+        # Ask the host, because the inventory may have changed since it was provisioned.
+        place["tls"] = json.loads(cluster.connector(target).get(f"{folder}/etc/wc.json")).get("tls")
         job = None
         if listener.is_person:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow
@@ -99,4 +106,15 @@ Or from Python, in the same shell (requires the redis package):
     import os, redis
     r = redis.Redis(unix_socket_path="{place["socket"]}", username="{USER}",
                     password=os.environ["REDISCLI_AUTH"], decode_responses=True)
-    print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent"))"""
+    print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent")){_explain_tls(place)}"""
+
+
+def _explain_tls(place: Place) -> str:
+    if not (files := place["tls"]):
+        return ""
+    return f"""
+
+Port {place["port"]} requires TLS and a client certificate, such as this host's:
+  --tls --cacert {files["ca"]}
+  --cert {files["certificate"]}
+  --key {files["key"]}"""

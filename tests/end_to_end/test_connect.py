@@ -29,11 +29,9 @@ FORBIDDEN = (
 )
 
 
-def test_how_to_read_is_told_and_works(cluster: TestCluster, folder: Path) -> None:
-    (folder / "a.txt").write_text("one the the")
-    cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "read", "--top", "0")
-    # If what the command tells is typed, for this job, outside the host's namespace
-    told = cluster.fab("connect", "--host", "h2").stdout.replace("{JOB}", "{read}")
+def follow_instructions(cluster: TestCluster, job: str) -> str:
+    """Type what `fab connect` prints, outside the host's namespace, and return the output."""
+    told = cluster.fab("connect", "--host", "h2").stdout.replace("{JOB}", f"{{{job}}}")
     lines = re.findall(r"^    (.*)$", told, re.MULTILINE)
     code = lines.index("import os, redis")
     shell = [*lines[:code], f"{sys.executable} - <<'END'", *lines[code:], "END", ""]
@@ -45,10 +43,19 @@ def test_how_to_read_is_told_and_works(cluster: TestCluster, folder: Path) -> No
         check=False,
         env=os.environ | {"REDISCLI_AUTH": ""},
     )
+    assert done.returncode == 0, f"{told}\n{done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+def test_how_to_read_is_told_and_works(cluster: TestCluster, folder: Path) -> None:
+    (folder / "a.txt").write_text("one the the")
+    cluster.fab("start-job", "--input", f"{folder}/*.txt", "--name", "read", "--top", "0")
+    # If what the command tells is typed, for this job
+    output = follow_instructions(cluster, "read")
     # Expect the job, its words, and a count
-    assert "the\n2\none\n1\n2.0 {" in done.stdout, f"{told}\n{done.stdout}\n{done.stderr}"
-    assert "read\n" in done.stdout
-    assert "'words': '2'" in done.stdout
+    assert "the\n2\none\n1\n2.0 {" in output
+    assert "read\n" in output
+    assert "'words': '2'" in output
 
     # Nothing else is allowed
     place = cluster.json("connect", "--host", "h2")

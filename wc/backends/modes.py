@@ -7,17 +7,19 @@ mode.
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable
+from contextlib import suppress
 
 from wc.backends.raft.replica import RaftReplica
-from wc.backends.redis.replica import Replica, server
+from wc.backends.redis.replica import Replica, local_server, server
 from wc.backends.sentinel.replica import SentinelReplica
 from wc.core.config import Config, ConfigError
 
 
 def _servers(config: Config, user: str) -> list[Replica]:
     password = config.password(user)
-    return [server(address, user, password, config.cuts) for address in config.replicas]
+    return [server(address, user, password, config.cuts, config.tls) for address in config.replicas]
 
 
 def _raft(config: Config, user: str) -> list[Replica]:
@@ -51,5 +53,21 @@ def own_server(config: Config, user: str) -> Replica:
     """Connect directly to this host's Redis server. Raises ConfigError if there is none."""
     for address in config.servers or config.replicas:
         if address.name == config.host:
-            return server(address, user, config.password(user))
+            return server(address, user, config.password(user), tls=config.tls)
     raise ConfigError(f"Host {config.host} does not run a Redis server.")
+
+
+def admin_server(config: Config) -> Replica:
+    """Connect to this host's Redis server as `admin`, through its Unix socket if possible.
+
+    Provisioning must save Redis's data before a restart. The socket works even if the running
+    server has an expired certificate, or a different TLS setting from ``config``.
+    """
+    replica = own_server(config, "admin")
+    if config.data:
+        path = config.data / "redis/reader.sock"
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
+            probe.setblocking(False)
+            probe.connect(str(path))
+            return local_server(replica.name, path, "admin", config.password("admin"))
+    return replica

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from wc.backends.api import Unavailable
-from wc.backends.modes import open_replicas, own_server
+from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, functions, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
 from wc.cli.admin_exit import run_admin_action
@@ -32,7 +32,7 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
 
     If ``redis_config`` is given, also list the settings and users that were changed at run time.
     """
-    replica = own_server(config, "admin")
+    replica = admin_server(config)
     answer: dict[str, Any] = {"ping": False, "library": None, "needed": replica.library.version}
     try:
         answer["library"] = functions.loaded_version(replica.client)
@@ -55,7 +55,7 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
     deadline, changed = time.monotonic() + wait_seconds, False
     while True:
         # Use a new client each time, so that its circuit breaker does not delay the retry.
-        replica = own_server(config, "admin")
+        replica = own_server(config, "admin")  # over TCP, which also tests the certificates
         try:
             if replica.library.load(replica.client):
                 changed = True
@@ -77,7 +77,7 @@ def restore(config: Config, redis_config: Path) -> dict[str, Any]:
 
     Raises Unavailable if Redis does not respond.
     """
-    return {"restored": running_settings.restore(own_server(config, "admin").client, redis_config)}
+    return {"restored": running_settings.restore(admin_server(config).client, redis_config)}
 
 
 def primary(config: Config) -> dict[str, Any]:
@@ -103,7 +103,8 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
     Returns {"kept": False} if Redis is down. Raises Unavailable on timeout.
     """
     # If Redis comes up after this check, all of its data is already on disk.
-    replica, was_up = own_server(config, "admin"), check(config)["ping"]
+    was_up = check(config)["ping"]
+    replica = admin_server(config)
     try:
         if durability == "aof":
             replica.client.config_set("appendonly", "yes")

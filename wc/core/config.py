@@ -27,6 +27,14 @@ class ReplicaAddress(msgspec.Struct, frozen=True):
     port: int
 
 
+class TLSFiles(msgspec.Struct, frozen=True):
+    """The paths to the cluster's CA certificate, and to this host's certificate and key."""
+
+    ca: Path
+    certificate: Path
+    key: Path
+
+
 class Config(msgspec.Struct, frozen=True):
     """One host's view of the cluster.
 
@@ -69,6 +77,7 @@ class Config(msgspec.Struct, frozen=True):
     credentials: Path | None = None
     # The directory that records partitions on hosts without a firewall (wc/backends/redis/cuts.py).
     cuts: Path | None = None
+    tls: TLSFiles | None = None
 
     def password(self, user: str) -> str:
         """Return the Redis password for ``user`` (admin, driver or worker).

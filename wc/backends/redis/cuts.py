@@ -15,18 +15,20 @@ from typing import Any
 
 import redis
 
+from wc.backends.redis.tls import Connection
+
 POLL_SECONDS = 0.02
 
 
-class StallingConnection(redis.Connection):
+class StallingConnection(Connection):
     def __init__(self, *, cuts: Path, **options: Any) -> None:
         self._cuts = cuts
-        super().__init__(**options)  # type: ignore[no-untyped-call]
+        super().__init__(**options)
 
     def _connect(self) -> Any:
         if not self._passes("", time.monotonic(), self.socket_connect_timeout):
             raise TimeoutError
-        return super()._connect()  # type: ignore[no-untyped-call]
+        return super()._connect()
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         if self._sock and not self._passes("to", time.monotonic(), self.socket_timeout):

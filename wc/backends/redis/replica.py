@@ -35,8 +35,9 @@ from wc.backends.redis.cuts import StallingConnection
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.tls import Connection
 from wc.backends.redis.work_queue import WorkQueue
-from wc.core.config import ReplicaAddress
+from wc.core.config import ReplicaAddress, TLSFiles
 from wc.crdt import status
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
@@ -79,7 +80,13 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
     }
 
 
-def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None = None) -> Replica:
+def server(
+    address: ReplicaAddress,
+    user: str,
+    password: str,
+    cuts: Path | None = None,
+    tls: TLSFiles | None = None,
+) -> Replica:
     """Return a replica backed by the single server at ``address``.
 
     If ``cuts`` is given, connections honor the simulated partitions in that directory.
@@ -92,6 +99,7 @@ def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None 
             socket.TCP_USER_TIMEOUT: round(1000 * seconds),
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
         }
+        connection_options |= {"connection_class": Connection, "tls": tls}
         if cuts:
             connection_options |= {"connection_class": StallingConnection, "cuts": cuts}
         return redis.ConnectionPool(
@@ -99,6 +107,19 @@ def server(address: ReplicaAddress, user: str, password: str, cuts: Path | None 
         )
 
     return Replica(address.name, user, pool)
+
+
+def local_server(name: str, path: Path, user: str, password: str) -> Replica:
+    """Return a replica backed by the server that listens on the Unix socket at ``path``."""
+
+    def pool(seconds: float) -> redis.ConnectionPool:
+        connection_options = options(user, password, seconds)
+        del connection_options["socket_keepalive"]
+        return redis.ConnectionPool(
+            redis.UnixDomainSocketConnection, path=str(path), **connection_options
+        )
+
+    return Replica(name, user, pool)
 
 
 class Replica:

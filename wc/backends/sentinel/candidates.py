@@ -19,9 +19,9 @@ from typing import Any
 
 import redis
 
-from wc.backends.redis.replica import options
 from wc.backends.sentinel import sentinels
-from wc.backends.sentinel.setup import USER, Setup, say
+from wc.backends.sentinel.sentinels import Login
+from wc.backends.sentinel.setup import Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 
@@ -38,22 +38,21 @@ def script(config: Path) -> str:
     return f'#!/bin/sh\n[ "$1" != {NO_CANDIDATE_EVENT} ] || exec {shlex.join(command)}\n'
 
 
-def readmit(setup: Setup, secret: str) -> None:
+def readmit(setup: Setup, login: Login) -> None:
     """Make disconnected replicas eligible for failover if the primary has been down too long."""
-    states = sentinels.states(setup.sentinels, setup.service, USER, secret)
+    states = sentinels.states(setup.sentinels, setup.service, login)
     away = max((int(state.get("s-down-time", 0)) for state in states.values()), default=0) / 1000
     if away < (patience := GRACE_FACTOR * setup.down_after):
         say(f"no replica is eligible for failover, giving the primary {patience:g} s to come back")
         return
     for server in setup.servers:
-        if _reset_link(server, secret):
+        if _reset_link(server, login):
             say(f"{server.name} is eligible for failover again (primary down for {away:.0f} s)")
 
 
-def _reset_link(server: ReplicaAddress, secret: str) -> bool:
+def _reset_link(server: ReplicaAddress, login: Login) -> bool:
     """Reset a disconnected replica's link to its primary. Return True if the link was reset."""
-    connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
-    with redis.Redis(server.host, server.port, **connection_options) as client:
+    with login.client(server) as client:
         try:
             info: Any = client.info("replication")
             if info.get("master_link_status") != "down":
@@ -75,7 +74,7 @@ def main(argv: list[str] | None = None) -> int:
     arguments, _ = parser.parse_known_args(argv)  # Sentinel appends the event and its details
     try:
         setup = Setup.read(arguments.config)
-        readmit(setup, setup.password())
+        readmit(setup, setup.login())
     except (OSError, ValueError) as error:
         print(f"Cannot load {arguments.config}: {error}", file=sys.stderr)
         print("Run `fab provision` to restore the configuration.", file=sys.stderr)

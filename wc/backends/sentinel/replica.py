@@ -11,15 +11,20 @@ from contextlib import suppress
 from typing import Any
 
 import redis
-from redis.sentinel import SentinelConnectionPool
+from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 
 from wc.backends.api import Unavailable
-from wc.backends.redis.replica import Replica, options
+from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.tls import Connection
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.result_store import WaitingResultStore
-from wc.backends.sentinel.sentinels import Sentinels
+from wc.backends.sentinel.sentinels import Login, Sentinels
 from wc.core.config import Config
+
+
+class _PrimaryConnection(SentinelManagedConnection, Connection):
+    """A connection to the current primary, with TLS if the cluster uses it."""
 
 
 class SentinelReplica(Replica):
@@ -32,12 +37,12 @@ class SentinelReplica(Replica):
     longest_pause = 0.5
 
     def __init__(self, config: Config, user: str) -> None:
-        self._config, self._user = config, user
-        self._password = config.password(user)
+        self._config = config
+        self._login = login = Login(user, config.password(user), config.tls)
 
         def pool(seconds: float) -> redis.ConnectionPool:
-            servers = Sentinels(config.sentinels, user, self._password)
-            connection_options = options(user, self._password, seconds)
+            servers = Sentinels(config.sentinels, login)
+            connection_options = login.options(seconds) | {"connection_class": _PrimaryConnection}
             create: Any = SentinelConnectionPool
             return create(config.cluster, servers, **connection_options)  # type: ignore[no-any-return]
 
@@ -51,12 +56,12 @@ class SentinelReplica(Replica):
         reason = super().write_error()
         if not reason:
             return ""
-        silent = sentinels.silent(self._config.servers, self._user, self._password)
+        silent = sentinels.silent(self._config.servers, self._login)
         return f"{reason.rstrip('.')} (no response from {', '.join(silent)})" if silent else reason
 
     def servers(self) -> list[dict[str, Any]]:
         config = self._config
-        states = sentinels.states(config.sentinels, config.cluster, self._user, self._password)
+        states = sentinels.states(config.sentinels, config.cluster, self._login)
         primary = sentinels.primary(states)
         info: Any = {}
         with suppress(Unavailable):

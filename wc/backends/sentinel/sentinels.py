@@ -3,43 +3,67 @@
 from __future__ import annotations
 
 import threading
+from dataclasses import dataclass, field
 from typing import Any
 
 import redis
-from redis.sentinel import MasterNotFoundError, Sentinel
 
 from wc.backends.redis.replica import options
-from wc.core.config import ReplicaAddress
+from wc.backends.redis.tls import CertificateError, Connection
+from wc.core.config import ReplicaAddress, TLSFiles
 
 #: How many seconds to wait for one Sentinel before trying the next.
 ANSWER_SECONDS = 1.0
 
 
-class Sentinels(Sentinel):
-    """A thread-safe Sentinel client.
+@dataclass(frozen=True)
+class Login:
+    """The credentials for connecting to the cluster's servers and Sentinels."""
 
-    The base class is not thread-safe, because it reorders its list of Sentinels without a lock.
+    user: str
+    password: str = field(repr=False)
+    tls: TLSFiles | None
+
+    def options(self, seconds: float) -> dict[str, Any]:
+        """Return the options for a connection that times out after ``seconds``."""
+        return options(self.user, self.password, seconds) | {"tls": self.tls}
+
+    def client(self, address: ReplicaAddress) -> redis.Redis:
+        """Return a client for sending quick queries to one server or Sentinel."""
+        pool = redis.ConnectionPool(
+            Connection, host=address.host, port=address.port, **self.options(ANSWER_SECONDS)
+        )
+        return redis.Redis.from_pool(pool)
+
+
+class Sentinels:
+    """Finds the primary for a SentinelConnectionPool.
+
+    Unlike redis-py's Sentinel class, this one is thread-safe and reports certificate errors.
     """
 
-    def __init__(self, addresses: tuple[ReplicaAddress, ...], user: str, password: str) -> None:
-        connection_options = options(user, password, ANSWER_SECONDS)
-        pairs = [(address.host, address.port) for address in addresses]
-        initialize: Any = super().__init__  # only some redis-py versions annotate this
-        initialize(pairs, sentinel_kwargs=connection_options)
+    def __init__(self, addresses: tuple[ReplicaAddress, ...], login: Login) -> None:
+        self._clients: list[Any] = [login.client(address) for address in addresses]
         self._lock = threading.Lock()
 
     def discover_master(self, service_name: str) -> tuple[str, int]:
         """Return the primary's address, or raise redis.ConnectionError if none is found."""
+        reason = (
+            "The Sentinels cannot find a reachable primary. Either a failover is in"
+            " progress, or too few servers are up to start one."
+        )
         with self._lock:
-            try:
-                discover: Any = super().discover_master
-                ip, port = discover(service_name)
-            except MasterNotFoundError:
-                raise redis.ConnectionError(
-                    "The Sentinels cannot find a reachable primary. Either a failover is in"
-                    " progress, or too few servers are up to start one."
-                ) from None
-            return str(ip), int(port)
+            for index, client in enumerate(self._clients):
+                try:
+                    state = client.sentinel_masters().get(service_name)
+                except (redis.ConnectionError, redis.TimeoutError) as error:
+                    if isinstance(error, CertificateError):
+                        reason = str(error)
+                    continue
+                if state and state["is_master"] and not (state["is_sdown"] or state["is_odown"]):
+                    self._clients.insert(0, self._clients.pop(index))  # ask it first next time
+                    return str(state["ip"]), int(state["port"])
+        raise redis.ConnectionError(reason)
 
 
 def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
@@ -53,12 +77,11 @@ def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
     return str(newest["ip"]), int(newest["port"])
 
 
-def silent(servers: tuple[ReplicaAddress, ...], user: str, password: str) -> list[str]:
+def silent(servers: tuple[ReplicaAddress, ...], login: Login) -> list[str]:
     """Return the names of the servers that do not respond to a ping."""
     names = []
     for server in servers:
-        connection_options = options(user, password, ANSWER_SECONDS)
-        with redis.Redis(server.host, server.port, **connection_options) as client:
+        with login.client(server) as client:
             try:
                 client.ping()
             except (redis.RedisError, OSError):
@@ -67,13 +90,12 @@ def silent(servers: tuple[ReplicaAddress, ...], user: str, password: str) -> lis
 
 
 def states(
-    addresses: tuple[ReplicaAddress, ...], service: str, user: str, password: str
+    addresses: tuple[ReplicaAddress, ...], service: str, login: Login
 ) -> dict[str, dict[str, Any]]:
     """Return each reachable Sentinel's view of the primary, keyed by host name."""
     answers = {}
     for address in addresses:
-        connection_options = options(user, password, ANSWER_SECONDS)
-        with redis.Redis(address.host, address.port, **connection_options) as client:
+        with login.client(address) as client:
             try:
                 masters: Any = client.sentinel_masters()
             except (redis.RedisError, OSError):

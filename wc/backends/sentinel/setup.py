@@ -6,7 +6,8 @@ from pathlib import Path
 
 import msgspec
 
-from wc.core.config import ReplicaAddress
+from wc.backends.sentinel.sentinels import Login
+from wc.core.config import ReplicaAddress, TLSFiles
 
 #: The Redis user that servers and Sentinels use to talk to each other.
 USER = "peer"
@@ -32,6 +33,7 @@ class Setup(msgspec.Struct, frozen=True):
     sentinels: tuple[ReplicaAddress, ...]
     program: str = "redis-server"
     down_after: float = 2.0
+    tls: TLSFiles | None = None
 
     @classmethod
     def read(cls, path: Path) -> Setup:
@@ -44,6 +46,9 @@ class Setup(msgspec.Struct, frozen=True):
 
     def password(self) -> str:
         return self.secret.read_text().strip()
+
+    def login(self) -> Login:
+        return Login(USER, self.password(), self.tls)
 
 
 def say(message: str) -> None:

@@ -25,10 +25,10 @@ from typing import Any
 
 import redis
 
-from wc.backends.redis.replica import options
 from wc.backends.redis.start import repair_files
-from wc.backends.sentinel import candidates, sentinels
-from wc.backends.sentinel.setup import USER, Setup, say
+from wc.backends.sentinel import candidates, sentinels, tls_change
+from wc.backends.sentinel.sentinels import Login
+from wc.backends.sentinel.setup import Setup, say
 from wc.core import host_program
 from wc.core.config import ReplicaAddress
 from wc.core.files import atomic_file
@@ -108,19 +108,21 @@ def may_follow(
     return has_data or not started_before or answers or nobody
 
 
-def choose_primary(setup: Setup, secret: str) -> ReplicaAddress | None:
+def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """Wait until this server's role is known.
 
     Return the server to replicate from, or None if this server should be the primary.
     """
     has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
     patience = FAILOVER_WAIT_FACTOR * setup.down_after
+    if tls_change.is_pending(setup):
+        tls_change.await_turn(setup, patience)
     began = time.monotonic()
     speak_at = began
     while True:
-        primary, waited = _named(setup, secret), (time.monotonic() - began) / patience
+        primary, waited = _named(setup, login), (time.monotonic() - began) / patience
         others = [server for server in setup.servers if server != setup.own]
-        keys = {s.name: n for s in others if (n := _keys(s, secret)) is not None}
+        keys = {s.name: n for s in others if (n := _keys(s, login)) is not None}
         if primary == setup.own:
             if may_lead(has_data, keys, len(setup.servers), waited):
                 return None
@@ -154,12 +156,12 @@ def _has_data(setup: Setup) -> bool:
     return any(file.stat().st_size > EMPTY_BYTES for file in files)
 
 
-def _named(setup: Setup, secret: str) -> ReplicaAddress:
+def _named(setup: Setup, login: Login) -> ReplicaAddress:
     """Ask the Sentinels which server is the primary.
 
     Fall back to the last known primary or, failing that, the first host.
     """
-    states = sentinels.states(setup.sentinels, setup.service, USER, secret)
+    states = sentinels.states(setup.sentinels, setup.service, login)
     place = sentinels.primary(states) or _remembered(setup)
     return next((s for s in setup.servers if (s.host, s.port) == place), setup.servers[0])
 
@@ -175,10 +177,9 @@ def _remembered(setup: Setup) -> tuple[str, int] | None:
     return setup.own.host, setup.own.port
 
 
-def _keys(server: ReplicaAddress, secret: str) -> int | None:
+def _keys(server: ReplicaAddress, login: Login) -> int | None:
     """Count the keys and functions on a server, or return None if it is unreachable."""
-    connection_options = options(USER, secret, sentinels.ANSWER_SECONDS)
-    with redis.Redis(server.host, server.port, **connection_options) as client:
+    with login.client(server) as client:
         try:
             info: Any = client.info()
         except (redis.RedisError, OSError):
@@ -197,7 +198,7 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     provisioned = (setup.etc / path.name).read_text()
     if program == "redis":
         repair_files(setup.data)
-        primary = choose_primary(setup, secret)
+        primary = choose_primary(setup, setup.login())
         role = "the primary" if primary is None else f"a replica of {primary.name}"
         say(f"starting as {role}")
         text = redis_text(provisioned, secret, primary)
