@@ -8,7 +8,6 @@ the steps that already completed.
 from __future__ import annotations
 
 import shlex
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TypeVar
@@ -27,6 +26,7 @@ from provision.host.gathering.facts import Facts, gather
 from provision.host.layout import managed_paths
 from provision.host.plan import Options, Plan, Stage
 from provision.host.programs import readiness
+from provision.host.programs.startup import await_programs
 from provision.host.secrets import passwords, tls
 from provision.host.secrets.files import Identity
 from provision.host.secrets.survey import Survey
@@ -34,7 +34,7 @@ from provision.host.site import Site, software
 from provision.inventory.model import Host, Inventory, InventoryError
 from provision.inventory.programs import shell_problems
 from provision.report import Reporter, StepCounts
-from provision.reporting.formats import format_not_ready
+from provision.reporting.formats import format_list
 
 T = TypeVar("T")
 
@@ -69,12 +69,13 @@ def provision(
                 if inventory.redis.replication == "wait":
                     run.require_one_release(facts, excluded, tallies)
             run.note_orphans(facts)
+            run.note_missing_systemd(facts)
             run.on_each(
                 lambda host: run.apply(host, facts[host.name], tallies[host.name]),
                 [host for host in hosts if host.name in facts],
                 tallies,
             )
-            run.await_programs(facts, tallies)
+            await_programs(cluster, facts, tallies, reporter, dry_run=options.check)
             check_ports(cluster, tallies, facts, reporter, dry_run=options.check)
     return tallies
 
@@ -197,6 +198,14 @@ class _Provisioning:
                 " inventory. Run `fab destroy --orphans` to remove it."
             )
 
+    def note_missing_systemd(self, facts: dict[str, Facts]) -> None:
+        names = [name for name in facts if not facts[name].systemd]
+        if names and not capabilities(self.inventory).is_local:
+            self.reporter.note(
+                f"systemd is not running on {format_list(names)}, so programs will not restart"
+                " after a reboot until you run `fab provision`."
+            )
+
     def apply(self, host: Host, facts: Facts, tally: StepCounts) -> None:
         site = Site(self.inventory, host, self.secrets, self.orphans, self.identities.get(host))
         plan = Plan(
@@ -208,44 +217,6 @@ class _Provisioning:
         )
         plan.apply(site.stages, facts, tally)
         self.reporter.step(host.name, "")
-
-    def await_programs(self, facts: dict[str, Facts], tallies: dict[str, StepCounts]) -> None:
-        """Wait for the user programs to become ready.
-
-        This runs after all hosts are provisioned, because the programs may depend on each other.
-        """
-        texts = {}
-        for host in map(self.inventory.host, facts):
-            tally, programs = tallies[host.name], self.inventory.programs_of(host)
-            if tally.failed:
-                continue
-            if programs and (tally.changed or facts[host.name].not_ready):
-                texts[host] = f"bring up {', '.join(program.name for program in programs)}"
-                self.reporter.step(host.name, "your programs")
-                self.reporter.event(host.name, "begin", texts[host])
-            else:
-                tally.ok += 1
-                self.reporter.step(host.name, "your programs" if programs else "")
-                self.reporter.step(host.name, "")
-        hosts = [] if self.options.check else texts
-        began, seconds = time.monotonic(), self.inventory.cluster.ready_seconds
-        reasons, errors = readiness.wait(self.cluster, hosts, seconds, steady=True)
-        advice = readiness.timeout_advice(self.inventory, began)
-        for host, text in texts.items():
-            several = len(self.inventory.programs_of(host)) > 1
-            found = {
-                name: format_not_ready(why) for name, why in reasons.get(host.name, {}).items()
-            }
-            failures = [f"{name}: {why}" if several else why for name, why in found.items()]
-            if failures and advice:
-                failures.insert(0, advice)
-            if failure := errors.get(host.name) or "\n  ".join(failures):
-                tallies[host.name].fail(f"Could not {text}: {failure}")
-                self.reporter.event(host.name, "failed", f"Could not {text}: {failure}")
-            else:
-                tallies[host.name].changed += 1
-                self.reporter.event(host.name, "would" if self.options.check else "changed", text)
-            self.reporter.step(host.name, "")
 
     def _in_order(self, facts: dict[str, Facts]) -> dict[Host, Facts]:
         return {host: facts[host.name] for host in self.inventory.hosts if host.name in facts}

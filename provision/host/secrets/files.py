@@ -77,6 +77,7 @@ def tls(
 def no_tls(facts: Facts, folder: str) -> Iterator[Action]:
     """Remove any keys and certificates. The programs must already have restarted without TLS."""
     if found := [path for path in layout.tls_paths(folder) if path in facts.paths]:
+        found.append(layout.secret_path(folder, "*.key.*.new"))  # left by interrupted uploads
         yield Command("remove the TLS keys and certificates", f"rm -rf {' '.join(found)}")
 
 

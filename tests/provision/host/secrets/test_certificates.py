@@ -1,0 +1,201 @@
+"""Which keys and certificates the hosts get. Hosts are directories, and OpenSSL is the checker."""
+
+from __future__ import annotations
+
+import shutil
+import ssl
+import time
+from contextlib import suppress
+from dataclasses import replace
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from provision.host.actions import PreconditionError, WriteFile
+from provision.host.gathering.facts import Facts, PathFact
+from provision.host.secrets import certificates, files, tls
+from provision.host.secrets.survey import Survey, sha256
+from provision.inventory.model import Host, InventoryError, load
+
+ALL = ("h1", "h2", "h3")
+CA, HOST = "tls/ca.crt", "tls/host.crt"
+CA_KEY, CLIENT_KEY, SERVER_KEY = (f"secrets/{name}.key" for name in ("ca", "client", "server"))
+FILES = (CA_KEY, CLIENT_KEY, SERVER_KEY, CA, HOST)
+
+
+class Cluster:
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir(exist_ok=True)
+        (folder / "inventory.toml").write_text('[cluster]\nname = "lab"\n[redis]\ntls = true\n')
+        inventory = load(folder / "inventory.toml")
+        hosts = tuple(replace(host, data=str(folder)) for host in inventory.hosts)
+        self.inventory = replace(inventory, hosts=hosts)
+        self.configs: dict[str, dict[str, object]] = {}
+        self.days_ahead = dict.fromkeys(ALL, 0)
+        self.fetched: list[str] = []
+        self.notes: list[str] = []
+
+    def etc(self, name: str) -> Path:
+        return Path(self.inventory.folder(self.inventory.host(name)), "etc")
+
+    def facts(self, name: str) -> Facts:
+        etc = self.etc(name)
+        found = {path: path.read_bytes() for path in etc.glob("*/*")}
+        return Facts(
+            paths={str(p): PathFact("file", "", "", "", sha256=sha256(found[p])) for p in found},
+            ca_certificate=found.get(etc / CA, b""),
+            host_certificate=found.get(etc / HOST, b""),
+            clock=int(time.time()) + 86400 * self.days_ahead[name],
+            config=self.configs.get(name, {}),
+        )
+
+    def read(self, host: Host, path: str) -> bytes:
+        self.fetched.append(path)
+        return Path(path).read_bytes()
+
+    def provision(self, *limit: str, down: str = "", stop_after: int = -1) -> list[tuple[str, str]]:
+        """Write the planned files, and return the host and name of each."""
+        facts = {host: self.facts(host.name) for host in self.inventory.hosts if host.name != down}
+        hosts = [host for host in facts if host.name in (limit or ALL)]
+        written: list[tuple[str, str]] = []
+        planned = tls.plan(Survey(self.inventory, facts, self.read), hosts, self.notes.append)
+        for host, identity in planned.items():
+            for action in files.tls(facts[host], self.inventory, host, identity, files.Reader()):
+                if len(written) == stop_after:
+                    return written
+                if isinstance(action, WriteFile):
+                    path = Path(action.path)
+                    path.parent.mkdir(parents=True, exist_ok=True)
+                    path.write_bytes(action.content)
+                    written.append((host.name, str(path.relative_to(self.etc(host.name)))))
+            self.configs[host.name] = {"servers": ALL, "tls": {}}
+        return written
+
+    def context(self, name: str, protocol: int, key: str) -> ssl.SSLContext:
+        context = ssl.SSLContext(protocol)
+        context.verify_mode, context.verify_flags = ssl.CERT_REQUIRED, ssl.VERIFY_X509_STRICT
+        context.load_verify_locations(self.etc(name) / CA)
+        context.load_cert_chain(self.etc(name) / HOST, self.etc(name) / key)
+        return context
+
+    def assert_trust(self) -> None:
+        """Complete a strict, mutual handshake between every two hosts."""
+        for source, target in product(self.inventory.hosts, repeat=2):
+            up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+            context = self.context(source.name, ssl.PROTOCOL_TLS_CLIENT, CLIENT_KEY)
+            client = context.wrap_bio(down, up, server_hostname=target.address)
+            context = self.context(target.name, ssl.PROTOCOL_TLS_SERVER, SERVER_KEY)
+            server = context.wrap_bio(up, down, server_side=True)
+            for end in (client, server) * 3:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+            assert server.getpeercert()["subjectAltName"] == (("IP Address", source.address),)
+
+
+@pytest.fixture
+def hosts(tmp_path: Path) -> Cluster:
+    cluster = Cluster(tmp_path)
+    cluster.provision()
+    return cluster
+
+
+def test_a_second_run_neither_writes_nor_reads_a_key(hosts: Cluster) -> None:
+    hosts.assert_trust()
+    assert hosts.provision() == hosts.fetched == []
+
+
+@pytest.mark.parametrize("name", FILES)
+def test_a_damaged_file_is_repaired_locally(hosts: Cluster, tmp_path: Path, name: str) -> None:
+    # Given a file that is missing, empty, truncated, binary, or copied from somewhere else
+    other = Cluster(tmp_path / "other")
+    other.provision()
+    path = hosts.etc("h1") / name
+    copies = [(etc / name).read_bytes() for etc in (other.etc("h1"), hosts.etc("h2"))]
+    for content in (None, b"", path.read_bytes()[:100], b"\xff\0", *copies):
+        path.unlink()
+        if content is not None:
+            path.write_bytes(content)
+        # Expect one run to repair it, without touching the other hosts
+        assert {host for host, _ in hosts.provision()} <= {"h1"}
+        assert (hosts.etc("h1") / CA_KEY).read_bytes() == (hosts.etc("h2") / CA_KEY).read_bytes()
+        hosts.assert_trust()
+        assert hosts.provision() == []
+
+
+@pytest.mark.parametrize("written", range(1, 7))
+def test_an_interrupted_run_keeps_its_authority(tmp_path: Path, written: int) -> None:
+    hosts = Cluster(tmp_path)
+    hosts.provision(stop_after=written)
+    assert ("h1", CA_KEY) not in hosts.provision()
+    hosts.assert_trust()
+
+
+def test_a_replaced_host_and_a_new_address(hosts: Cluster) -> None:
+    # If h1 is replaced and h2 moves, expect that each can be provisioned alone while h3 is down
+    shutil.rmtree(hosts.etc("h1"))
+    del hosts.configs["h1"]
+    h1, h2, h3 = hosts.inventory.hosts
+    hosts.inventory = replace(hosts.inventory, hosts=(h1, replace(h2, address="198.18.0.9"), h3))
+    hosts.provision("h1", down="h3")
+    hosts.provision("h2", down="h3")
+    hosts.assert_trust()
+
+
+@pytest.mark.parametrize(
+    ("days", "renewed"),
+    [(-9000, []), (360, []), (370, [HOST]), (1830, [CA, HOST]), (4000, [CA, HOST])],
+)
+def test_hosts_trust_each_other_throughout_a_renewal(
+    hosts: Cluster, days: int, renewed: list[str]
+) -> None:
+    # Given one host whose clock has moved, if provisioning is interrupted after every file
+    hosts.days_ahead["h2"] = days
+    for expected in product(ALL, renewed):
+        assert hosts.provision(stop_after=1) == [expected]
+        # Expect old and new certificates to work together, even by this machine's slower clock
+        hosts.assert_trust()
+    assert hosts.provision() == []
+
+
+def test_the_authority_is_replaced_only_when_no_host_has_its_key(hosts: Cluster) -> None:
+    # Given that only h3 has the right key, expect a refusal while it is down
+    (hosts.etc("h1") / CA_KEY).write_bytes(certificates.new_key())
+    (hosts.etc("h2") / CA_KEY).unlink()
+    with pytest.raises(PreconditionError, match=r"h3.*only copy"):
+        hosts.provision(down="h3")
+    assert hosts.provision() == [("h1", CA_KEY), ("h2", CA_KEY)]
+    # If every copy is damaged, expect a new authority, but only for all hosts at once
+    for name in ALL:
+        (hosts.etc(name) / CA_KEY).write_text("damaged")
+    with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
+        hosts.provision("h1")
+    assert hosts.provision() == list(product(ALL, FILES))
+    hosts.assert_trust()
+
+
+@pytest.mark.parametrize("on", [True, False])
+def test_all_hosts_switch_together(hosts: Cluster, on: bool) -> None:
+    # Given a changed setting, expect a refusal if a host would be left behind
+    configs = {False: {"servers": ALL}, True: hosts.configs["h1"]}
+    hosts.configs = dict.fromkeys(ALL, configs[not on])
+    hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
+    with pytest.raises(PreconditionError, match="Cannot reach h3"):
+        hosts.provision(down="h3")
+    # If an interrupted run has switched h1, expect the same, unless the run can only help
+    hosts.configs["h1"] = configs[on]
+    with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
+        hosts.provision("h1")
+    hosts.provision("h2", down="h3")
+    (note,) = hosts.notes
+    assert "h3" in note
+
+
+@pytest.mark.parametrize(
+    ("cluster", "redis"), [("counting = false", ""), ("", 'replication = "raft"')]
+)
+def test_settings_that_rule_out_tls(tmp_path: Path, cluster: str, redis: str) -> None:
+    path = tmp_path / "inventory.toml"
+    path.write_text(f'[cluster]\nname = "lab"\n{cluster}\n[redis]\ntls = true\n{redis}\n')
+    with pytest.raises(InventoryError, match=f"tls = true .*{cluster or redis}"):
+        load(path)
