@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypedDict
 
-from provision.agent.faults.engine import ActiveFault, ListFaults
+from provision.agent.faults.engine import ActiveFault, ListFaults, ended_by_reboot
 from provision.agent.listeners import listeners
 from provision.agent.programs import supervisord
 from provision.agent.programs.ready import AwaitReady
@@ -42,5 +42,5 @@ class Inspect(Request[Inspection]):
                 states = {supervisord.full_name(one): one["statename"] for one in programs}
         not_ready = list(AwaitReady(checks=self.checks).run(folder))
         found = [(port, *one) for port in self.ports for one in listeners(self.address, port)]
-        faults = ListFaults().run(folder)
+        faults = ListFaults().run(folder) + ended_by_reboot(folder)
         return Inspection(programs=states, faults=faults, not_ready=not_ready, listeners=found)

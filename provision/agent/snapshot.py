@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, cast
 from provision.agent import users
 from provision.agent.faults.engine import ListFaults
 from provision.agent.probe import Probe
-from provision.agent.programs import process_tree, supervisord
+from provision.agent.programs import crash_loops, process_tree, supervisord
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request
 from provision.agent.records import history
@@ -54,6 +54,8 @@ class TakeSnapshots(Request[Any]):
 
     def run(self, folder: str) -> Iterator[Snapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)
+        if not self.every:
+            crash_loops.settle(folder)
         observer = Observer(self, folder)
         yield observer.snapshot()
         while self.every:
@@ -90,13 +92,20 @@ class Observer:
                 state["job"]["earlier_dots"] = earlier.get("dots", {})
         records, log = Records(folder), self._log()
         not_ready = request.ready.run(folder) if processes else {}
+        reasons = {name: why["reason"] for name, why in not_ready.items()}
+        loops = crash_loops.find(folder, processes)
+        for process in processes:
+            if loop := loops.get(process["name"]):
+                reason = f"keeps exiting ({loop.status}). Run `fab logs` to see why."
+                process |= {"statename": "BACKOFF", "description": f"keeps exiting ({loop.status})"}
+                reasons.setdefault(process["name"], reason)
         with users.acting_as(*self._worker):
             work, row = self._work(), self._row(state["job"])
         return {
             "at": time.time(),
             "processes": processes,
             "starts": list(self._starts),
-            "not_ready": {name: why["reason"] for name, why in not_ready.items()},
+            "not_ready": reasons,
             "faults": [dict(fault) for fault in ListFaults().run(folder)],
             "past_faults": history.since(history.read(records.folder), time.time() - PAST_SECONDS),
             "reaches": reaches,

@@ -18,6 +18,7 @@ import io
 import os
 import re
 import shutil
+import subprocess
 import sys
 import venv
 import zipfile
@@ -47,6 +48,8 @@ def main(bundle: str, target: Path) -> int:
     # Compile the modules now, because the environment is read-only for the users who run them.
     skip_tests = re.compile(r"/tests?/")
     compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
+    # Otherwise, a hard reset could leave empty files in an environment that is marked as complete.
+    subprocess.run(["sync", "-f", target], check=True)
     marker.touch()
     return 0
 

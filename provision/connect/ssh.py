@@ -1,7 +1,7 @@
 """The connector for SSH hosts. It uses the OpenSSH client, so ssh_config applies.
 
 All commands share one multiplexed connection. They run as root, through `sudo -n` if the login user
-is not root.
+is not root. If the connection is lost, running commands fail and the next command reconnects.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from threading import Lock, Thread
 
@@ -77,7 +77,11 @@ FIRST = (
 # closes before the script finishes. A script therefore never mistakes truncated input for a normal
 # EOF. GUARD cannot detect a disconnect while the script has unread input, but the command's timeout
 # limits that delay.
+#
+# ssh usually forwards the controller's LC_* variables. GUARD removes them, because they override
+# our LANG and may name a locale that the host does not have.
 GUARD = (
+    "unset $(compgen -e LC_); "
     "exec 3<&0 </dev/null; read -r mark length input limit <&3 || exit 137;"
     " script=$(head -c $length <&3); read -r end <&3 || exit 137; echo $mark; echo $mark >&2;"
     " exec 4< <(exec <&3 2>/dev/null; timeout $limit head -c $input;"
@@ -94,6 +98,7 @@ class SshConnector(Connector):
         self._known_hosts = known_hosts
         self._connection: _Connection | None = None
         self._opening = Lock()
+        self._streams: set[str] = set()
 
     def _target(self) -> Target:
         try:
@@ -111,6 +116,13 @@ class SshConnector(Connector):
     def command_line(self, words: list[str]) -> list[str]:
         with self._opening:
             connection = self._connection
+            if connection is not None and connection.is_lost():
+                # An unfinished stream may stand for a lock (provision/exclusive.py). The host has
+                # released that lock, so the caller must not carry on as if it still held it.
+                if self._streams:
+                    raise ConnectionFailed(f"{self._where()}: The connection was lost. Try again.")
+                self.close()
+                connection = None
             if connection is None:
                 self._target()
                 self._connection = connection = _Connection(self.host, self._known_hosts)
@@ -197,7 +209,9 @@ class SshConnector(Connector):
     def _follow(self, script: str) -> Iterator[str | int]:
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", b"", None)
-        with _run_with_input(self.command_line(GUARDED), frame) as process:
+        with _run_with_input(self.command_line(GUARDED), frame) as process, ExitStack() as stack:
+            self._streams.add(mark)
+            stack.callback(self._streams.discard, mark)
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             before: list[str] | None = []
@@ -232,6 +246,8 @@ class SshConnector(Connector):
         self._require_not_ended()
         text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
         where, user = self._where(), self._target().user
+        if (connection := self._connection) and connection.is_lost():
+            return ConnectionFailed(f"{where}: The connection was lost. Try again.")
         advice = f"Run `ssh {user}@HOST true` to check that {user}'s login shell can run commands."
         if user != "root":
             advice = (
@@ -296,6 +312,9 @@ class _Connection:
             if unfit:
                 self.unfit_system = name.partition("=")[2].strip('"\r\n') or "The host"
         return False
+
+    def is_lost(self) -> bool:
+        return self._process.poll() is not None
 
     def _read(self) -> None:
         assert self._process.stderr  # noqa: S101 - narrows the type

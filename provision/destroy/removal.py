@@ -46,6 +46,7 @@ if [ -e $unit ] && grep -qF {folder}/ $unit; then
     systemctl stop --no-block {unit}
     systemctl kill --signal=KILL {unit} || : # or Redis would save its data first
     systemctl stop {unit}
+    systemctl reset-failed {unit} 2>/dev/null || : # or systemd would keep listing it
     rm -f $unit
     systemctl daemon-reload
     echo '{changed}{unit}'

@@ -21,8 +21,8 @@ from wc.core.records import HostState, Snapshot, StreamFacts
 class HostStatus(TypedDict):
     """The status of one host.
 
-    For each user program that is not ready, ``not_ready`` gives the reason. ``idle`` is true if the
-    host is not configured to run any processes.
+    ``not_ready`` gives the reason for each user program that is not ready, and for any program that
+    keeps exiting. ``idle`` is true if the host is not configured to run any processes.
     """
 
     address: str

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, TypedDict
 
-from provision.agent.faults import daemon
+from provision.agent import logout
+from provision.agent.faults import daemon, reboot
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
@@ -71,6 +72,8 @@ class StartFault(Request[Any]):
             self.fault.inject(folder, record)
             records.note(record, began=(now := time.time()), ended=now)
             return record.before
+        logout.leave_login(folder, "fault")  # the timer and any other daemons inherit the scope
+        end_earlier_boots(folder)  # their saved state must not be inherited
         with records.lock():
             same = (self.kind, self.target)
             older = [other for other in records.all() if (other.fault, other.target) == same]
@@ -149,7 +152,7 @@ class StartFault(Request[Any]):
 
 class ListFaults(Request[list[ActiveFault]]):
     def run(self, folder: str) -> list[ActiveFault]:
-        return _describe(folder, Records(folder).all())
+        return _describe(folder, _in_effect(folder, Records(folder).all()))
 
 
 class EndFaults(Request[Ending]):
@@ -166,7 +169,7 @@ class EndFaults(Request[Ending]):
     def run(self, folder: str) -> Ending:
         records, errors = Records(folder), []
         matching = [record for record in records.all() if self._matches(record)]
-        ended = _describe(folder, matching)
+        ended = _describe(folder, _in_effect(folder, matching))
         for record in matching:
             try:
                 with records.lock():
@@ -185,14 +188,36 @@ class EndFaults(Request[Ending]):
         return all(allowed is None or value in allowed for value, allowed in filters)
 
 
+def ended_by_reboot(folder: str) -> list[ActiveFault]:
+    """Return the faults that a reboot has ended, but whose records have not been removed yet."""
+    return _describe(folder, list(filter(reboot.has_ended, Records(folder).all())))
+
+
+def end_earlier_boots(folder: str) -> None:
+    """Clear all faults that were injected before the machine last booted."""
+    if ids := [record.id for record in Records(folder).all() if record.predates_boot]:
+        EndFaults(ids=ids, wait=False).run(folder)
+
+
 def _end(folder: str, record: Record) -> None:
     """If a fault is still active, heal it and remove its record.
 
     The caller must hold the lock on the fault records.
     """
     if (records := Records(folder)).exists(record.id):
-        decode(record.effect).heal(folder, record)
+        if record.predates_boot:
+            reboot.clean_up(folder, record)
+        else:
+            decode(record.effect).heal(folder, record)
         records.close(record)
+
+
+def _in_effect(folder: str, records: list[Record]) -> list[Record]:
+    return [
+        record
+        for record in records
+        if not (reboot.has_ended(record) or decode(record.effect).is_over(folder, record))
+    ]
 
 
 def _describe(folder: str, records: list[Record]) -> list[ActiveFault]:
@@ -208,5 +233,4 @@ def _describe(folder: str, records: list[Record]) -> list[ActiveFault]:
             ports=record.effect["arguments"].get("ports", []),
         )
         for record in records
-        if not decode(record.effect).is_over(folder, record)
     ]

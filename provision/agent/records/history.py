@@ -89,7 +89,7 @@ def since(lines: str, start: float) -> list[dict[str, Any]]:
 def parse(lines: str) -> Iterator[dict[str, Any]]:
     for line in lines.splitlines():
         with suppress(ValueError):  # a full disk may have cut the line short
-            yield json.loads(line)
+            yield json.loads(line.rpartition("\0")[2])  # a hard reset can leave zeros
 
 
 def _files(records: Path, name: str) -> tuple[Path, Path]:

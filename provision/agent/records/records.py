@@ -47,9 +47,14 @@ class Record(NamedTuple):
     effect: dict[str, Any]
 
     @property
+    def predates_boot(self) -> bool:
+        """True if the machine has rebooted since the fault was injected."""
+        return self.boot != boot_id()
+
+    @property
     def seconds_left(self) -> float:
         """The number of seconds until the fault expires, or 0 after expiry or a reboot."""
-        return max(0.0, self.until - since_boot()) if self.boot == boot_id() else 0.0
+        return 0.0 if self.predates_boot else max(0.0, self.until - since_boot())
 
 
 class CorruptRecordError(OSError):
@@ -100,7 +105,8 @@ class Records:
 
     def close(self, record: Record, **fields: Any) -> None:
         """Log the end of a fault, kill its timer, and remove its record."""
-        self.note(record, ended=time.time(), **fields)
+        booted = max(record.started, time.time() - since_boot())
+        self.note(record, ended=booted if record.predates_boot else time.time(), **fields)
         while (timer := self.timer(record.id)) and timer.pid != os.getpid():
             timer.send(signal.SIGKILL)
             time.sleep(POLL_SECONDS)

@@ -266,13 +266,13 @@ def test_sweep_takes_what_nobody_else_will_end(data: Data) -> None:
 
 
 def test_after_a_reboot_it_is_over(data: Data) -> None:
-    """Given a record of another boot. Expect no time left, and the sweep to end it."""
+    """Given a record of another boot. Expect it not to be listed, and `heal` to remove it."""
     data.begin()
     os.kill(data.timer(), signal.SIGKILL)
     path = data.records.folder / "x-t-1.json"
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "another"}))
-    assert data.list()[0]["seconds_left"] == 0
-    data.heal(*data.stale())
+    assert data.list() == []
+    data.heal()
     assert data.nothing_left()
 
 
