@@ -6,6 +6,7 @@ If a command cannot run safely in the caller's process, it runs in a subprocess.
 from __future__ import annotations
 
 import os
+import warnings
 from collections.abc import Sequence
 from typing import Any
 
@@ -73,6 +74,10 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
             reply = Reply.of_error(error)
             codes = ()  # always raise, because the command was killed or never started
         note_command(self, command.name, reply.answer)
+        if not reply.answer.get("dry_run"):
+            # Python callers see no output, and a test could pass without ever being cut off.
+            for entry in reply.answer.get("left_open", ()):
+                warnings.warn(f"{command.name}: {entry['text']}", stacklevel=1)
         return _answer(command.name, reply, codes)
 
 

@@ -41,6 +41,18 @@ class Gone(TypedDict):
     host: str
 
 
+class LeftOpen(TypedDict):
+    """Traffic with ``peer`` that a partition could not cover on ``host``. ``text`` explains why.
+
+    ``addresses`` lists the peer's addresses, or is empty if they are unknown.
+    """
+
+    host: str
+    peer: str
+    addresses: list[str]
+    text: str
+
+
 class Answer(TypedDict, total=False):
     errors: list[Failure]
     seed: int
@@ -78,6 +90,7 @@ class Partitioned(Begun):
     cuts: list[tuple[str, str]]
     links: list[tuple[str, str]]
     firewall: bool
+    left_open: list[LeftOpen]
     round_trip_ms: NotRequired[dict[str, dict[str, float | None]]]
     reachability: NotRequired[dict[str, dict[str, bool]]]
 

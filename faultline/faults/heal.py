@@ -79,5 +79,10 @@ def _check_connectivity(
     report.answer["reachable"] = not (missing or failed)
     if left:
         report.say(f"Still active: {', '.join(left)}")
+    elif missing and not (failed or active or "not_healed" in report.answer):
+        reasons = {reason for row in rows.values() for reason in row.values()}
+        if reasons - {"", reachability.REDIS_DOWN}:
+            numbers = format_list(map(str, ports), "or")
+            report.say(f"No partition remains. Check whether a firewall blocks TCP port {numbers}.")
     if report.answer["reachable"]:
         report.say("All hosts can reach each other.")

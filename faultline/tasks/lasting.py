@@ -15,7 +15,7 @@ P = ParamSpec("P")
 #: Every key that a `Fault` can contain (see faults/answers.py).
 Key = Literal[
     "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
-    "id", "seconds", "cuts", "links", "firewall", "reachability", "round_trip_ms",
+    "id", "seconds", "cuts", "links", "firewall", "left_open", "reachability", "round_trip_ms",
 ]  # fmt: skip
 #: The faults that are held by open `with` blocks, by `id()`.
 _held: dict[int, "Fault"] = {}

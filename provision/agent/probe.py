@@ -4,6 +4,7 @@ import errno
 import os
 import selectors
 import socket
+import struct
 import time
 from collections.abc import Sequence
 
@@ -43,6 +44,17 @@ def describe(error: str) -> str:
     return os.strerror(getattr(errno, error)) if hasattr(errno, error) else error
 
 
+def _quiet_socket() -> socket.socket:
+    """Return a socket that resets its connection instead of completing the TCP handshake.
+
+    The server never sees the connection, so it does not log a failed TLS handshake for each probe.
+    """
+    connection = socket.socket()
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    return connection
+
+
 def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int]:
     """Try to connect to each target, and map it to 0 on success or an errno on failure.
 
@@ -53,7 +65,7 @@ def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int
     cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}
     for target in (target for target in targets if target not in cut):
         address, _, port = target.rpartition(":")
-        connection = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        connection = _quiet_socket()
         connection.setblocking(False)
         code = connection.connect_ex((address, int(port)))
         if code in (0, errno.EINPROGRESS):
@@ -97,7 +109,7 @@ class MeasureRoundTrips(Request[dict[str, float | None]]):
     def _time(self, target: str, number: int) -> float | None:
         time.sleep(PAUSE_SECONDS * (number + 1))
         address, _, port = target.rpartition(":")
-        with socket.socket() as connection:
+        with _quiet_socket() as connection:
             connection.settimeout(self.seconds)
             began = time.monotonic()
             code = connection.connect_ex((address.encode(), int(port)))

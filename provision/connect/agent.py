@@ -15,7 +15,13 @@ from typing import Any, TypeVar
 
 from provision.agent.protocol import OUTDATED, ErrorKind, Request, encode
 from provision.build.cache import PACKAGES
-from provision.connect.contract import CommandFailed, Connector, ConnectorError, ShellResult
+from provision.connect.contract import (
+    CommandFailed,
+    CommandTimedOut,
+    Connector,
+    ConnectorError,
+    ShellResult,
+)
 
 R = TypeVar("R")
 
@@ -68,7 +74,12 @@ def call(
 
     def run(command: str, stdin: str) -> ShellResult:
         seconds = request.timeout()
-        return connector.run(command, stdin=stdin, check=False, timeout=seconds, outside=outside)
+        try:
+            return connector.run(
+                command, stdin=stdin, check=False, timeout=seconds, outside=outside
+            )
+        except CommandTimedOut:
+            raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
 
     done = shortcut(connector, folder, request) if shortcut and not outside else None
     try:

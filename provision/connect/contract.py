@@ -60,8 +60,11 @@ class CommandTimedOut(ConnectorError):
     """A command timed out and was killed. It may still have taken effect."""
 
     def __init__(self, host: str, command: str, seconds: float) -> None:
+        is_script = len(command) > COMMAND_CHARACTERS or any(mark in command for mark in "\n;|&$")
+        what = "A command" if is_script else f"`{command}`"
         super().__init__(
-            f"{host}: `{shorten(command)}` timed out after {seconds:g} s and was killed."
+            f"{host}: {what} timed out after {seconds:g} s and was killed. Check whether the host"
+            " is overloaded, and try again."
         )
 
 

@@ -13,8 +13,9 @@ from random import Random
 
 from faultline.faults.answers import Partitioned
 from faultline.faults.injection import end_faults, entry, heal_hint, job_may_be_running
-from faultline.faults.kind import LINKS, Kind, fork_rng
+from faultline.faults.kind import LINKS, FaultPlan, Kind, fork_rng
 from faultline.faults.network import delay, reachability, stalls
+from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
 from faultline.faults.network.options import PartitionOptions, parse_partition, refusal
 from faultline.faults.network.topology import connected, pairs
@@ -22,9 +23,10 @@ from faultline.faults.options import FaultCall
 from faultline.faults.report import FaultReport, NoEffectError, interrupted
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
+from provision.agent.faults.interfaces import ListInterfaces
 from provision.agent.faults.partition import Partition
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Host, Inventory
 from provision.reporting.result import Result
 
@@ -57,7 +59,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     name = PARTITION.id(tag := secrets.token_hex(3))
     answer = Partitioned(
         id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
-        faults=[], firewall=firewall,
+        faults=[], firewall=firewall, left_open=[],
     )  # fmt: skip
     if seed is not None:
         answer["seed"] = seed
@@ -68,8 +70,7 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     with Hosts(inventory) as hosts:
         if spec.delay:
             spec = delay.choose_backend(hosts, spec, report)
-        affected = affected_hosts(inventory, spec)
-        plans = {host: plan(inventory, host, spec, name, tag, seconds) for host in affected}
+        plans = _plans(hosts, spec, tag, report)
         # Use the fault's ID as its target, so that partitions stack instead of replacing each
         # other.
         orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
@@ -78,6 +79,8 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
                 report.say("\n  ".join([f"{host.name} (dry run): {order.text}", *_rules(order)]))
         if dry_run or report.errors:
             return report.result()
+        if spec.ports and (spec.dead or spec.delay) and not unmeasured:
+            _warn_of_closed_ports(hosts, spec, report)
         until = time.monotonic() + seconds
         try:
             if not _begin(hosts, orders, report):
@@ -98,12 +101,48 @@ def partition(request: FaultCall, shape: PartitionOptions, unmeasured: bool) -> 
     return report.result()
 
 
+def _plans(
+    hosts: Hosts, spec: PartitionSpec, tag: str, report: FaultReport[Partitioned]
+) -> dict[Host, FaultPlan]:
+    """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
+    inventory, answer = hosts.inventory, report.answer
+    request = ListInterfaces(queues=spec.shaped)
+    asked = inventory.hosts if spec.cuts and answer["firewall"] else ()
+    interfaces, failed = split_results(hosts.each(lambda host: hosts.call(host, request), asked))
+    coverage, plans = Coverage(inventory, interfaces), {}
+    for host in affected_hosts(inventory, spec):
+        if host.name in failed and not answer["dry_run"]:
+            report.fail(host.name, failed[host.name])
+        plans[host] = plan(coverage, host, spec, answer["id"], tag, answer["seconds"])
+    if not report.errors:
+        answer["left_open"] = coverage.left_open
+        for gap in coverage.left_open:
+            report.listener.warn(gap["text"])
+    return plans
+
+
+def _warn_of_closed_ports(
+    hosts: Hosts, spec: PartitionSpec, report: FaultReport[Partitioned]
+) -> None:
+    """Name the ports that are already blocked, so that this is not mistaken for our effect."""
+    rows, _ = reachability.matrix(hosts, CONNECT_TIMEOUT, spec.ports)
+    for host, row in rows.items():
+        if closed := [name for name, reason in row.items() if reason]:
+            report.listener.warn(
+                f"{host}: Cannot reach {', '.join(closed)} even without this partition, so its"
+                " effect there cannot be measured. Check for a firewall or another fault."
+            )
+
+
 def _rules(order: StartFault) -> list[str]:
     """Return the iptables commands that a host would run, for --dry-run."""
     if not isinstance(fault := order.fault, Partition):
         return []
-    lines = ((rule["table"], iptables.line(fault.cluster, order.id, rule)) for rule in fault.rules)
-    return [" ".join(["iptables -t", table, *line.split()]) for table, line in lines]
+    return [
+        " ".join([chain.program, "-t", chain.table, *line.split()])
+        for chain, lines in iptables.lines(fault.cluster, order.id, fault.rules).items()
+        for line in lines
+    ]
 
 
 def _begin(hosts: Hosts, orders: dict[Host, StartFault], report: FaultReport[Partitioned]) -> bool:

@@ -68,11 +68,13 @@ def measure(
     rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))
     report.say("Measured round-trip times (ms):")
     cells = {
-        a: {b: f">{1000 * seconds:.0f}" if ms is None else f"{ms:.1f}" for b, ms in times.items()}
+        a: {b: "-" if ms is None else f"{ms:.1f}" for b, ms in times.items()}
         for a, times in rows.items()
     }
     for line in reachability.table_lines(cells):
         report.say(f"  {line}")
+    if any(None in times.values() for times in rows.values()):
+        report.say(f"A dash means no answer within {seconds:g} s, so the delay there is unknown.")
     if time.monotonic() >= until:
         report.say("The delay expired during the measurement, so its effect is unknown.")
         return

@@ -6,6 +6,7 @@
   against the sender's socket buffer and throttle TCP.
 - Links from workers to Redis are blocked on the workers' host, and only for the worker user.
 - On remote hosts, SSH traffic is exempt in both directions.
+- Rules cover all of a peer's addresses, as chosen in addresses.py.
 
 provision/agent/faults/iptables.py applies the rules.
 """
@@ -18,18 +19,21 @@ from itertools import pairwise
 
 from faultline.faults.kind import FaultPlan
 from faultline.faults.network import stalls
+from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.topology import Cuts
 from provision.agent.faults.iptables import Rule
 from provision.agent.faults.partition import Hold, Partition
 from provision.agent.faults.tc import Queue
 from provision.connect.factory import capabilities
-from provision.connect.ssh_config import target
 from provision.inventory.model import Host, Inventory
 from provision.inventory.units import describe_duration
 
 #: The base for tc queue handles, to which 12 bits of the fault's tag are added. The kernel uses 0
 #: and 1, and allocates its own handles starting at 0x8000.
 HANDLE = 0xE000
+#: The ICMPv6 types that every connection depends on, including SSH: packet too big, multicast
+#: listener discovery, and neighbor discovery, which is IPv6's equivalent of ARP.
+ESSENTIAL_ICMPV6 = (2, 130, 131, 133, 134, 135, 136, 143)
 
 
 @dataclass(frozen=True)
@@ -76,12 +80,13 @@ def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
 
 
 def plan(
-    inventory: Inventory, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
+    coverage: Coverage, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
 ) -> FaultPlan:
     """Return the plan for applying a partition on one host.
 
     `tag` must be a string of six hexadecimal digits.
     """
+    inventory = coverage.inventory
     if not capabilities(inventory).has_firewall:
         return stalls.plan(inventory, host, spec.cuts, spec.links, name)
     senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
@@ -89,17 +94,12 @@ def plan(
     replicas = _hosts(inventory, (b for a, b in spec.links if a == host.name))
     rules: list[Rule] = []
     texts: list[str] = []
-    queue = None
+    queues: list[Queue] = []
     lost, matches, packets = _lost(spec.loss), _matches(spec.ports), _packets(spec.ports)
     if lost is not None or spec.dead:
         if senders:
-            rules += _exempt(inventory, host, senders, "filter", "INPUT")
             drops = [f"{match} {lost or ''} -j DROP" for match in matches]
-            rules += [
-                Rule(table="filter", hook="INPUT", text=f"-s {peer.address} {drop}")
-                for peer in senders
-                for drop in drops
-            ]
+            rules += _rules(coverage, host, senders, "filter", "INPUT", drops)
             texts.append(_text(spec, f"{packets} from {_names(senders)}"))
         if replicas:
             user, port = inventory.worker_user, inventory.redis.port
@@ -110,55 +110,61 @@ def plan(
             ]
             texts.append(_text(spec, f"packets from workers to Redis on {_names(replicas)}"))
     if spec.shaped and receivers:
-        handle = f"{HANDLE | int(tag[:3], 16):x}"
         delay = 0.0 if spec.by_nfqueue else spec.delay
-        queue = Queue(
-            handle=handle, address=host.address, rate=spec.rate, delay=delay, jitter=spec.jitter
-        )
-        rules += _exempt(inventory, host, receivers, "mangle", "OUTPUT")
-        classes = [f"{match} -j CLASSIFY --set-class {handle}:1" for match in matches]
-        rules += [
-            Rule(table="mangle", hook="OUTPUT", text=f"-d {peer.address} {text}")
-            for peer in receivers
-            for text in classes
-        ]
+        classes = []
+        # Each device gets its own handle, so that a packet that passes through two devices, such as
+        # a VLAN and its parent, is only slowed down once. A dry run may not know the devices.
+        for number, device in enumerate(coverage.devices(host, receivers) or ["DEVICE"]):
+            handle = f"{HANDLE | (int(tag[:3], 16) + number) & 0xFFF:x}"
+            queues.append(
+                Queue(handle=handle, device=device, rate=spec.rate, delay=delay, jitter=spec.jitter)
+            )
+            classes += [f"-o {device} {one} -j CLASSIFY --set-class {handle}:1" for one in matches]
+        rules += _rules(coverage, host, receivers, "mangle", "OUTPUT", classes)
         limits = [f"at most {spec.rate}"] if spec.rate else []
         limits += [_delayed(spec)] if delay else []
         texts.append(f"{packets} to {_names(receivers)}: {', '.join(limits)}")
     hold = None
     if spec.by_nfqueue and senders:
-        rules += _exempt(inventory, host, senders, "mangle", "INPUT")
-        rules += [
-            Rule(table="mangle", hook="INPUT", text=f"-s {peer.address} {match} -j NFQUEUE")
-            for peer in senders
-            for match in matches
-        ]
+        holds = [f"{match} -j NFQUEUE" for match in matches]
+        rules += _rules(coverage, host, senders, "mangle", "INPUT", holds)
         texts.append(f"{packets} from {_names(senders)}: {_delayed(spec)}")
         addresses = {peer.name: peer.address for peer in senders}
         hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
-    cluster = inventory.cluster.name
-    fault = Partition(cluster=cluster, rules=rules, ports=spec.ports, queue=queue, hold=hold)
+    fault = Partition(
+        cluster=inventory.cluster.name,
+        rules=rules,
+        ports=spec.ports,
+        queues=queues,
+        hold=hold,
+        shared_chains=False,
+    )
     return FaultPlan("; ".join(texts), fault)
 
 
-def _exempt(
-    inventory: Inventory, host: Host, peers: list[Host], table: str, hook: str
+def _rules(
+    coverage: Coverage, host: Host, peers: list[Host], table: str, hook: str, actions: list[str]
 ) -> list[Rule]:
-    """Return rules that allow SSH traffic to and from `peers`.
+    """Return rules that apply `actions` to the traffic with `peers`, except for SSH.
 
     Blocking SSH could lock out the controller, which may be running on one of the peers or using
     one as a jump host.
     """
-    if capabilities(inventory).is_local:
-        return []
     own, other, side = ("--dport", "--sport", "-s")
     if hook == "OUTPUT":
         own, other, side = ("--sport", "--dport", "-d")
-    return [
-        Rule(table=table, hook=hook, text=f"{side} {peer.address} -p tcp {option} {port} -j RETURN")
-        for peer in peers
-        for option, port in ((own, target(host).port), (other, target(peer).port))
-    ]
+    ssh = set()
+    if not capabilities(coverage.inventory).is_local:
+        ssh |= {f"-p tcp {own} {port}" for port in coverage.ssh_ports(host)}
+        ssh |= {f"-p tcp {other} {port}" for peer in peers for port in coverage.ssh_ports(peer)}
+    icmp = [f"-p ipv6-icmp --icmpv6-type {number}" for number in ESSENTIAL_ICMPV6]
+    addresses, rules = coverage.addresses(host, peers), []
+    for ipv6, exempt in ((False, sorted(ssh)), (True, sorted(ssh) + icmp)):
+        if family := [address for address in addresses if (":" in address) == ipv6]:
+            texts = [f"{match} -j RETURN" for match in exempt]
+            texts += [f"{side} {address} {action}" for address in family for action in actions]
+            rules += [Rule(table=table, hook=hook, text=text, ipv6=ipv6) for text in texts]
+    return rules
 
 
 def _packets(ports: tuple[int, ...]) -> str:

@@ -1,12 +1,14 @@
 """Apply a network partition on this host."""
 
 from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TypedDict
 
 from provision.agent.faults import iptables, nfqueue, tc
 from provision.agent.faults.fault import Fault
-from provision.agent.records.records import Record
+from provision.agent.protocol import OUTDATED, RequestError
+from provision.agent.records.records import Record, Records
 
 
 class Hold(TypedDict):
@@ -25,26 +27,32 @@ class Hold(TypedDict):
 class Partition(Fault):
     """A fault that drops or slows down network traffic.
 
-    By default, firewall rules drop the packets. To slow traffic down instead, set either `queue`
+    By default, firewall rules drop the packets. To slow traffic down instead, set either `queues`
     (for tc) or `hold` (for NFQUEUE). If the fault only affects certain ports, `ports` tells `fab
     heal` which ones to test.
+
+    Faults from older versions have `shared_chains`, and a single `queue`. They can only be healed.
     """
 
     cluster: str
     rules: Sequence[iptables.Rule]
     ports: Sequence[int] = ()
-    queue: tc.Queue | None = None
+    queues: Sequence[tc.Queue] = ()
     hold: Hold | None = None
+    shared_chains: bool = True
+    queue: tc.Queue | None = None
 
     def prepare(self, folder: str) -> list[int] | None:
         """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
+        if self.shared_chains:
+            raise RequestError("outdated", OUTDATED)
         if not self.hold:
             return None
         # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
-        ours = f"-A {iptables.chain(self.cluster, 'INPUT')} "
-        holding = [r for r in iptables.listing("mangle") if r.startswith(ours) and "NFQUEUE" in r]
-        for name, address in self.hold["senders"].items():
-            if any(f"-s {address}/" in rule for rule in holding):
+        active = (other for other in Records(folder).all() if other.seconds_left)
+        holds = [other.effect["arguments"].get("hold") for other in active]
+        for name in self.hold["senders"]:
+            if any(hold and name in hold["senders"] for hold in holds):
                 raise OSError(
                     f"Packets from {name} are already delayed, and a link can have only one --delay"
                     " at a time. Run `fab heal` first."
@@ -52,16 +60,18 @@ class Partition(Fault):
         return nfqueue.start(self.hold["seconds"], self.hold["delay"], self.hold["jitter"])
 
     def inject(self, folder: str, record: Record) -> None:
-        if self.queue:
-            tc.add(self.queue)
+        for queue in self.queues:
+            tc.add(queue)
         iptables.add(self.cluster, record.id, [_with_queue(rule, record) for rule in self.rules])
 
     def heal(self, folder: str, record: Record) -> None:
-        if record.before:
-            nfqueue.stop(*record.before[1:])
-        iptables.remove(self.cluster, record.id, self.rules)
-        if self.queue:
-            tc.remove(self.queue)
+        remove_rules = iptables.remove_shared if self.shared_chains else iptables.remove
+        with ExitStack() as steps:  # runs every step, from last to first, even if one fails
+            if queues := [self.queue] if self.queue else self.queues:
+                steps.callback(tc.remove, queues)
+            steps.callback(remove_rules, self.cluster, record.id, self.rules)
+            if record.before:
+                steps.callback(nfqueue.stop, *record.before[1:])
 
 
 class StallClients(Fault):

@@ -1,7 +1,10 @@
 """Rate-limit and delay outgoing packets with tc. An iptables rule selects the packets."""
 
+import re
 import time
-from typing import TypedDict
+from collections.abc import Sequence
+from contextlib import ExitStack
+from typing import NotRequired, TypedDict
 
 from provision.agent.commands import run
 
@@ -10,17 +13,18 @@ LIMIT = 50_000
 UNLIMITED = "100gbit"
 #: Removing netem drops any queued packets, so healing waits up to this long for them to drain.
 DRAIN_SECONDS = 1.0
+ROOT_QUEUE = re.compile(r"^qdisc \S+ (?!0:)(\w+:) dev (\S+) root", re.M)
 
 
 class Queue(TypedDict):
     """A tc queue that applies a `rate` limit and a `delay` to packets in class `HANDLE:1`.
 
-    The queue is attached to the device that has the host's `address`. An empty `rate` means no
-    limit. `delay` and `jitter` are in seconds.
+    An empty `rate` means no limit. `delay` and `jitter` are in seconds. Older versions did not
+    record the `device`.
     """
 
     handle: str
-    address: str
+    device: NotRequired[str]
     rate: str
     delay: float
     jitter: float
@@ -28,15 +32,17 @@ class Queue(TypedDict):
 
 def add(queue: Queue) -> None:
     handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
-    if not (device := _device(queue)):
-        raise OSError(f"No network device has the address {queue['address']}.")
-    if _root_handles(device) - {"0:"}:  # never replace another program's or fault's queue
+    if (
+        device := queue["device"]
+    ) in root_handles():  # never replace another program's or fault's queue
         raise OSError(
             f"Traffic shaping is already active on {device}. A host supports only one --rate or"
             " --delay at a time, so run `fab heal` first."
         )
     try:
         _tc(f"qdisc add dev {device} root handle {handle} htb")
+    except TimeoutError:
+        raise
     except OSError as error:
         raise OSError(
             f"--rate needs the kernel module sch_htb. Try --loss instead. The error was: {error}"
@@ -47,25 +53,25 @@ def add(queue: Queue) -> None:
         _tc(f"qdisc add dev {device} parent {handle}1 netem delay {times} limit {LIMIT}")
 
 
-def remove(queue: Queue) -> None:
-    """Remove a tc queue, identified by its handle.
+def remove(queues: Sequence[Queue]) -> None:
+    """Remove any of the queues that still exist, identified by their handles."""
+    present = {
+        device: queue
+        for device, handle in root_handles().items()
+        for queue in queues
+        if handle == f"{queue['handle']}:" and queue.get("device", device) == device
+    }
+    delays = [queue["delay"] + queue["jitter"] for queue in present.values() if queue["delay"]]
+    time.sleep(min(max(delays, default=0), DRAIN_SECONDS))
+    with ExitStack() as steps:
+        for device, queue in present.items():
+            steps.callback(_tc, f"qdisc del dev {device} root handle {queue['handle']}:")
 
-    Do nothing if the queue or its network device no longer exists.
-    """
-    handle = f"{queue['handle']}:"
-    if (device := _device(queue)) and handle in _root_handles(device):
-        time.sleep(min(queue["delay"] + queue["jitter"], DRAIN_SECONDS) if queue["delay"] else 0)
-        _tc(f"qdisc del dev {device} root handle {handle}")
+
+def root_handles() -> dict[str, str]:
+    """Return the handle of each device's root queue, unless it is the kernel's default queue."""
+    return {device: handle for handle, device in ROOT_QUEUE.findall(_tc("qdisc show"))}
 
 
 def _tc(arguments: str) -> str:
     return run("tc", *arguments.split())
-
-
-def _root_handles(device: str) -> set[str]:
-    return {line.split()[2] for line in _tc(f"qdisc show dev {device} root").splitlines()}
-
-
-def _device(queue: Queue) -> str:
-    words = run("ip", "-o", "-4", "address", "show", "to", queue["address"]).split()
-    return words[1] if words else ""

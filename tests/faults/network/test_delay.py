@@ -122,15 +122,17 @@ def test_the_process_ends_by_itself(cluster: TestCluster) -> None:
 
 
 def test_a_delay_without_effect_fails(without_netem: TestCluster) -> None:
-    """Given a foreign rule that accepts packets before they are held. Expect exit 1."""
+    """Given a foreign rule that disguises the sender's address. Expect exit 1."""
     cluster = without_netem
     first = partition(cluster, one_way="h3:h2", delay="1ms", unmeasured=True)
-    rule = "INPUT -s 198.18.0.1 -j ACCEPT"
-    cluster.connector("h2").run(f"iptables -w -t mangle -I {rule}")
+    rule = "POSTROUTING -d 198.18.0.2 -j SNAT --to-source 198.18.0.99"
+    cluster.connector("h2").run("ip route add 198.18.0.99 via 198.18.0.1")
+    cluster.connector("h1").run(f"iptables -w -t nat -I {rule}")
     try:
-        answer = partition(cluster, code=1, one_way="h1:h2", delay=30)
+        answer = partition(cluster, code=1, one_way="h1:h2", delay=3)
     finally:
-        cluster.connector("h2").run(f"iptables -w -t mangle -D {rule}")
+        cluster.connector("h1").run(f"iptables -w -t nat -D {rule}")
+        cluster.connector("h2").run("ip route del 198.18.0.99")
     assert "delay had no effect" in answer["errors"][0]["error"]
     assert [fault["id"] for fault in heal(cluster)["healed"]] == [first["id"]]
 

@@ -74,7 +74,7 @@ def missing(cluster: TestCluster) -> set[tuple[str, str]]:
 
 def rules(cluster: TestCluster, host: str) -> str:
     """All firewall rules and queues of a host, as the kernel lists them."""
-    command = "iptables -w -S; iptables -w -t mangle -S; tc qdisc show dev eth0"
+    command = "for ip in iptables ip6tables; do $ip -w -S; $ip -w -t mangle -S; done; tc qdisc show"
     return cluster.connector(host).run(command).stdout
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from provision.agent.commands import run
-from provision.agent.faults.iptables import Rule, add, listing, remove
+from provision.agent.faults.iptables import Rule, add, remove, remove_shared
 from tests.end_to_end.support import inside
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
@@ -18,6 +18,7 @@ RULES = [
     Rule(table="filter", hook="INPUT", text="-s 198.18.0.9 -j DROP"),
     Rule(table="filter", hook="OUTPUT", text="-d 198.18.0.9 -j DROP"),
     Rule(table="mangle", hook="OUTPUT", text="-d 198.18.0.9 -j MARK --set-mark 1"),
+    Rule(table="filter", hook="INPUT", text="-s fd00::9 -j DROP", ipv6=True),
 ]
 
 
@@ -27,9 +28,10 @@ def _network(
 ) -> Iterator[None]:
     """Run the test in a new network namespace, where `iptables` is of this kind."""
     name = unique_name()
-    for program in ("", "-restore"):
-        link = tmp_path / f"iptables{program}"
-        link.symlink_to(f"/usr/sbin/iptables-{request.param}{program}")
+    for program in ("iptables", "ip6tables"):
+        for suffix in ("", "-restore"):
+            link = tmp_path / f"{program}{suffix}"
+            link.symlink_to(f"/usr/sbin/{program}-{request.param}{suffix}")
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/sbin:/usr/bin:/sbin:/bin")
     subprocess.run(["ip", "netns", "add", name], check=True)
     try:
@@ -40,22 +42,49 @@ def _network(
 
 
 def show() -> str:
-    return "\n".join([*listing("filter"), *listing("mangle"), ""])
+    return run("sh", "-ec", "iptables -w -S; iptables -w -t mangle -S; ip6tables -w -S")
 
 
 @needs_namespaces
 def test_rules_come_and_go_beside_others() -> None:
     """Given a rule of somebody else, and faults of two clusters, one with the other's name in its
-    own. Expect each to remove its own rules, and the last one of a cluster its chains."""
+    own. Expect each to remove its own rules and chains."""
     run("iptables", "-A", "INPUT", "-s", "198.18.0.1", "-j", "ACCEPT")
     before = show()
     faults = [("ab-in", "partition-1"), ("ab", "partition-2"), ("ab", "partition-3")]
     for cluster, fault in faults:
         add(cluster, fault, RULES)
     rules = show()
-    assert [rules.count(fault) for _, fault in faults] == [3, 3, 3]
-    assert rules.count("-j FL-ab-in\n") == 1
+    assert [rules.count(fault) for _, fault in faults] == [4, 4, 4]
     for number, (cluster, fault) in enumerate(faults, 1):
         remove(cluster, fault, RULES)
-        assert [show().count(fault) for _, fault in faults] == [0] * number + [3] * (3 - number)
+        assert [show().count(fault) for _, fault in faults] == [0] * number + [4] * (3 - number)
     assert show() == before
+    # If the rules are already gone, as after a reboot; expect no error
+    remove("ab", "partition-2", RULES)
+    remove_shared("ab", "partition-2", RULES[:3])
+    assert show() == before
+
+
+@needs_namespaces
+@pytest.mark.needs("nftables")
+def test_rules_come_and_go_beside_native_nftables_rules() -> None:
+    # Given two faults from an older version, and a rule that iptables cannot read
+    native = "insert rule ip filter INPUT ct state established accept"
+    run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
+    run("iptables", "-w", "-N", "FL-ab-in")
+    run("iptables", "-w", "-I", "INPUT", "-j", "FL-ab-in")
+    for fault in ("partition-1", "partition-2"):
+        run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", fault, "-j", "DROP")
+    run("nft", native)
+    # If a fault starts, and another such rule is inserted ahead of it
+    add("ab", "partition-3", RULES)
+    run("nft", native)
+    # Expect each fault to remove its own rules and nothing else
+    remove("ab", "partition-3", RULES)
+    remove_shared("ab", "partition-1", RULES[:1])
+    assert run("iptables", "-w", "-S", "FL-ab-in").count("DROP") == 1
+    remove_shared("ab", "partition-2", RULES[:1])
+    left = run("nft", "list", "ruleset") + run("iptables-legacy-save")
+    assert "FL-" not in left
+    assert left.count("ct state established accept") == 2

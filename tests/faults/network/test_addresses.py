@@ -1,0 +1,132 @@
+"""Partitions between hosts that have more addresses than the inventory lists."""
+
+from __future__ import annotations
+
+import select
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from faultline.faults.network.addresses import Coverage
+from provision.agent.faults.interfaces import Device, Interfaces
+from tests.end_to_end.support import inside
+from tests.faults.network.test_options import written
+from tests.faults.network.wires import PORT, heal, partition
+from tests.netns import TestCluster, poll
+
+pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
+#: Add a host's number to get its addresses on the second network.
+PREFIXES = {"198.19.0.", "fd00::", "fe80::"}
+
+
+@pytest.fixture
+def wired(cluster: TestCluster) -> Iterator[TestCluster]:
+    """Connect h1 and h2 by a second network, on which they also have one address in common."""
+    other = cluster.inventory.namespace(cluster.inventory.host("h2"))
+    cluster.connector("h1").run(f"ip link add eth1 type veth peer name eth1 netns {other}")
+    try:
+        for n in (1, 2):
+            addresses = f"198.19.0.{n}/24 fd00::{n}/64 fe80::{n}/64 198.19.1.1/32"
+            add = f"for one in {addresses}; do ip address add $one dev eth1 nodad; done"
+            cluster.connector(f"h{n}").run(f"{add} && ip link set eth1 up")
+        poll(lambda: arriving(cluster, 1, 2) == PREFIXES)
+        yield cluster
+    finally:
+        cluster.connector("h1").run("ip link del eth1")
+
+
+def arriving(cluster: TestCluster, a: int, b: int) -> set[str]:
+    """Return the prefixes on which a datagram from one host promptly reaches another."""
+    inventory, receivers, found = cluster.inventory, {}, set()
+    with ExitStack() as sockets:
+        for prefix in PREFIXES:
+            name = f"{prefix}{b}{'%eth1' if prefix == 'fe80::' else ''}"
+            for number in (b, a):
+                with inside(inventory.namespace(inventory.host(f"h{number}"))):
+                    family, *_, address = socket.getaddrinfo(name, PORT)[0]
+                    end = sockets.enter_context(socket.socket(family, socket.SOCK_DGRAM))
+                if number == b:
+                    end.bind(address)
+                    receivers[end] = prefix
+                else:
+                    end.sendto(b"x", address)
+        while receivers and (ready := select.select(list(receivers), [], [], 0.4)[0]):
+            found |= {receivers.pop(end) for end in ready}
+    return found
+
+
+@pytest.mark.parametrize("options", [{}, {"port": PORT, "loss": 100}, {"delay": 30}])
+def test_every_address_is_covered(wired: TestCluster, options: dict[str, Any]) -> None:
+    # Given a one-way partition; expect nothing to arrive in that direction
+    assert partition(wired, one_way="h1:h2", unmeasured=True, **options)["left_open"] == []
+    assert arriving(wired, 1, 2) == set()
+    # If the hosts have to discover each other again; expect the other direction to work
+    for host in ("h1", "h2"):
+        wired.connector(host).run("ip neighbour flush dev eth1")
+    poll(lambda: arriving(wired, 2, 1) == PREFIXES)
+    heal(wired)
+    poll(lambda: arriving(wired, 1, 2) == PREFIXES)
+
+
+def test_every_device_is_shaped_or_named(wired: TestCluster) -> None:
+    # Given a rate limit; expect the second device to apply it to each address
+    run = wired.connector("h1").run
+    partition(wired, one_way="h1:h2", rate="1mbit", port=PORT)
+    arriving(wired, 1, 2)
+    poll(lambda: " 3 pkt" in run("tc -s class show dev eth1").stdout)
+    heal(wired)
+    # If that device already has a queue; expect a warning, and the queue to be left alone
+    run("tc qdisc add dev eth1 root handle 7: htb")
+    with pytest.warns(UserWarning, match="h2 through eth1 stays open"):
+        partition(wired, one_way="h1:h2", rate="1mbit")
+    heal(wired)
+    assert "htb 7:" in run("tc qdisc show dev eth1").stdout
+
+
+def test_an_address_of_two_hosts_is_only_cut_for_both(wired: TestCluster) -> None:
+    with pytest.warns(UserWarning, match=r"198\.19\.1\.1 stays open.* h2"):
+        (gap,) = partition(wired, one_way="h1:h3", unmeasured=True)["left_open"]
+    assert (gap["host"], gap["peer"], gap["addresses"]) == ("h3", "h1", ["198.19.1.1"])
+    assert partition(wired, isolate="h3", unmeasured=True)["left_open"] == []
+    heal(wired)
+
+
+def test_a_port_behind_a_firewall_is_not_mistaken_for_a_delay(cluster: TestCluster) -> None:
+    rule = f"INPUT -i eth0 -p tcp --dport {PORT} -j DROP"
+    cluster.connector("h2").run(f"iptables -w -A {rule}")
+    try:
+        done = cluster.fab("partition", "--isolate", "h2", "--port", str(PORT), "--delay", "1ms")
+    finally:
+        cluster.connector("h2").run(f"iptables -w -D {rule}")
+    heal(cluster)
+    assert f"h2:{PORT}" in done.stderr
+    assert "no answer within" in done.stdout
+
+
+def interfaces(ipv6_error: str = "", **addresses: list[str]) -> Interfaces:
+    devices = {
+        name: Device(addresses=own, sends=True, is_tunnel=name == "wg0")
+        for name, own in addresses.items()
+    }
+    return Interfaces(devices=devices, shaped=[], ipv6_error=ipv6_error, ssh=None)
+
+
+GAPS = {
+    "did not report": {"h1": interfaces()},
+    "ip6tables": {"h1": interfaces("not installed"), "h2": interfaces(eth0=["fd00::2"])},
+    "tunnel wg0": {"h1": interfaces(), "h2": interfaces(wg0=["198.18.0.2"], eth0=["fd00::2"])},
+    "apart from h1": dict.fromkeys(("h1", "h2"), interfaces(eth0=["198.18.0.1", "198.18.0.2"])),
+}
+
+
+@pytest.mark.parametrize("reason", GAPS)
+def test_what_stays_open_is_explained(tmp_path: Path, reason: str) -> None:
+    inventory = written(tmp_path, 2)
+    coverage = Coverage(inventory, GAPS[reason])
+    assert coverage.addresses(inventory.hosts[0], inventory.hosts[1:]) == ["198.18.0.2"]
+    (gap,) = coverage.left_open
+    assert reason in gap["text"]
