@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import os
 import pwd
-import signal
 import sys
 from contextlib import suppress
 from typing import NoReturn
 
+from cgroups import dispositions
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 
@@ -55,6 +55,5 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
             hierarchy().set_weight(group, WORKER_WEIGHT)
     if user is not None:
         drop_root(user)
-    # Python ignores SIGPIPE, and the program would inherit that.
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    dispositions.reset()
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's

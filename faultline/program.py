@@ -9,6 +9,7 @@ from __future__ import annotations
 import gc
 import inspect
 import os
+import signal
 import sys
 import textwrap
 from collections.abc import Iterator
@@ -213,6 +214,9 @@ def commands() -> Collection:
 
 def _prepare() -> None:
     exit_on_broken_pipe()
+    # If our caller ignored SIGCHLD, every subprocess would seem to exit with code 0.
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGALRM, signal.SIGCHLD, signal.SIGTERM})
     gc.freeze()  # skip Fabric's modules in later collections, especially the one at exit
     # Notebooks export a backend that matplotlib rejects in their subprocesses.
     os.environ.pop("MPLBACKEND", None)

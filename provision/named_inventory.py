@@ -33,7 +33,7 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     inventory = load(path or os.environ.get("FAULTLINE_INVENTORY") or default)
     inventory = placed(with_current_name(inventory))
     if reaches_hosts and capabilities(inventory).has_namespace:
-        own_namespaces.enter_unless_root()
+        own_namespaces.enter_unless_root(inventory.cluster.name)
     if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":
         raise UsageError(
             f'{inventory.path}: [workers] user = "{inventory.workers.user}" requires root, because'

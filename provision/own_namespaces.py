@@ -24,6 +24,7 @@ from functools import cache
 from pathlib import Path
 from socket import gethostname
 
+from cgroups import dispositions, scopes
 from provision.reporting.exit_codes import CommandError
 from provision.reporting.formats import sentence
 from provision.reporting.output import sudo_command
@@ -103,9 +104,9 @@ def owner() -> str:
     return f"{Path('/proc/self/uid_map').read_text().split()[1]}/" if is_only_user() else ""
 
 
-def enter_unless_root() -> None:
+def enter_unless_root(cluster: str = "rootless") -> None:
     if os.geteuid() != 0:
-        enter()
+        enter(cluster)
 
 
 def require() -> None:
@@ -118,11 +119,11 @@ def require() -> None:
             _holder(folder())
 
 
-def enter() -> None:
+def enter(cluster: str = "rootless") -> None:
     """Enter the namespaces for rootless mode and become root inside them.
 
     This forks and returns only in the child. The parent forwards signals, waits for the child and
-    exits with the same code.
+    exits with the same code. The child's systemd scope, if any, is named after `cluster`.
 
     Raises NoNamespaces if the namespaces cannot be created or joined.
     """
@@ -135,6 +136,8 @@ def enter() -> None:
             code = _wait(child)
             _stop_holder_if_unused(own, lock)
             os._exit(code)
+        # Daemons cannot do this later, because systemd does not know the PIDs in the namespace.
+        scopes.leave_login(os.getpid(), cluster, "command")
         _join(holder)
         is_only_user.cache_clear()
         # A regular user's PATH may not include `ip` and `iptables`.
@@ -176,16 +179,22 @@ def _holder(own: Path) -> int:
         while True:
             if process is None and _try_lock(file.fileno()):
                 file.truncate(0)
+                start = f'read -r _; exec {NEW} --mount-proc bash -c "$1" bash $$'
                 process = subprocess.Popen(
-                    ["sh", "-c", f'exec {NEW} --mount-proc bash -c "$1" bash $$', "sh", HOLD],
+                    ["sh", "-c", start, "sh", HOLD],
                     cwd=own,
-                    stdin=subprocess.DEVNULL,
+                    stdin=subprocess.PIPE,
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.PIPE,
                     text=True,
                     pass_fds=[file.fileno()],
                     start_new_session=True,
+                    preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
                 )
+                assert process.stdin  # noqa: S101 - narrows the type
+                with process.stdin:  # the holder does not fork until this is closed
+                    scopes.leave_login(process.pid, "namespaces")
+                process.stdin = None  # or communicate() would try to flush it
             file.seek(0)
             if (written := file.read().strip()) and Path("/proc", written).exists():
                 return int(written)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 from typing import NoReturn, TypedDict
 
+from cgroups import dispositions
 from provision.connect.factory import capabilities, connect
 from provision.connect.placement import remapped_address_error
 from provision.host.programs import isolation
@@ -57,4 +59,6 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
 
 def _replace(words: list[str]) -> NoReturn:
     sys.stdout.flush()
+    for number in dispositions.IGNORED_BY_PYTHON:  # `nohup fab exec` must keep ignoring SIGHUP
+        signal.signal(number, signal.SIG_DFL)
     os.execvp(words[0], words)  # noqa: S606 - the program is the user's

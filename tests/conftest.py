@@ -42,7 +42,7 @@ def pytest_configure() -> None:
 
     A command that a test calls must not go on in a child, without root either: that would be a
     second pytest."""
-    own_namespaces.enter_unless_root = lambda: None
+    own_namespaces.enter_unless_root = lambda *_: None
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 

@@ -13,6 +13,7 @@ import sys
 import threading
 from contextlib import suppress
 
+from cgroups import dispositions
 from faultline.imports import PREAMBLE
 from faultline.tasks.command import Options, Reply
 from provision.connect.unnamed_file import unnamed_file
@@ -100,6 +101,7 @@ class _Server:
                         pass_fds=[theirs.fileno()],
                         cwd="/",
                         start_new_session=True,
+                        preexec_fn=dispositions.reset_in_child(),
                         check=False,
                     )
                 self._control = control

@@ -6,6 +6,7 @@ Commands and file transfers go through the host's connector instead of paramiko.
 from __future__ import annotations
 
 import shlex
+import signal
 from typing import Any, NoReturn
 
 import fabric  # type: ignore[import-untyped]
@@ -27,10 +28,22 @@ from provision.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
 from provision.reporting.output import with_program_name
 
 #: A script that runs its arguments in a new pseudo-terminal and returns a shell-style exit code.
-ON_TERMINAL = (
-    "import os, pty, signal, sys; signal.signal(signal.SIGHUP, signal.SIG_DFL);"  # nohup ignores it
-    " code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]));"
-    " sys.exit(128 - code if code < 0 else code)"
+#: It then writes a line to the pipe that the command inherited as descriptor 9.
+ON_TERMINAL = """
+import os, pty, signal, sys
+for number in (signal.SIGPIPE, signal.SIGXFSZ):
+    signal.signal(number, signal.SIG_DFL)
+reading, writing = os.pipe()
+os.dup2(reading, 9)
+code = os.waitstatus_to_exitcode(pty.spawn(sys.argv[1:]))
+os.write(writing, b"\\n")
+sys.exit(128 - code if code < 0 else code)
+"""
+#: A terminal has its own session, which `Session.kill` does not reach, and the command may ignore
+#: the hangup. This kills that session if ON_TERMINAL dies without writing its line.
+TERMINAL_GUARD = (
+    'setsid -f sh -c "read -r _ || { kill -KILL -$$; pkill -KILL -s $$; }" <&9 &>/dev/null;'
+    " exec 9<&-"
 )
 
 
@@ -58,6 +71,11 @@ class Connection(fabric.Connection):  # type: ignore[misc]
 
     def open(self) -> None:
         """Connect to the host. Raises Error if it is unreachable or not provisioned."""
+        if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
+            raise Error(
+                "This program ignores SIGCHLD, so failed commands would seem to succeed. Call"
+                " `signal.signal(signal.SIGCHLD, signal.SIG_DFL)` first."
+            )
         if self.is_connected:
             return
         try:
@@ -112,7 +130,8 @@ class Runner(fabric.Remote):  # type: ignore[misc]
         words = ["bash", "-c", exports + command]
         if self.using_pty:
             size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
-            words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", size + words[-1]]
+            script = f"{TERMINAL_GUARD}; {size}{words[-1]}"
+            words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", script]
         words[:0] = isolation.for_commands(self.context.inventory, self.context.connector.host)
         line = f"cd {self.context.folder} && exec {shlex.join(words)}"
         self.session = Session(self.context.connector, line)

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from cgroups import dispositions
 from faultline.grader.environment import Environment, prepare
 from faultline.grader.sandbox.task import Outcome, Task
 from provision import system_programs
@@ -63,6 +64,7 @@ def run(
             input=json.dumps(vars(task)),
             umask=0o022,  # the submission must be able to read the sandbox's files
             process_group=0,  # otherwise Ctrl-C could kill bwrap and orphan a starting sandbox
+            preexec_fn=dispositions.reset_in_child(),
             capture_output=True,
             text=True,
             timeout=seconds,

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import toml
 
+from cgroups import dispositions, scopes
 from faultline.dispatch.temporary_cluster import destroy
 from faultline.imports import PREAMBLE
 from faultline.testing.locks import Lock, lock_path, try_lock
@@ -43,8 +44,11 @@ def destroyed_afterwards(inventory: Inventory, locks: Sequence[Lock]) -> Iterato
         pass_fds=[lock.descriptor for lock in locks],
         cwd="/",
         start_new_session=True,
+        preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
     ) as watchdog:
         try:
+            # The cluster survives a logout, so its watchdog must too.
+            scopes.leave_login(watchdog.pid, inventory.cluster.name, "watchdog")
             yield
         finally:
             _destroy(locks[0])

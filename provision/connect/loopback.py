@@ -9,6 +9,7 @@ import socket
 import subprocess
 from collections.abc import Iterator
 
+from cgroups import dispositions
 from provision.connect.contract import Connector, RawResult, kill
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.model import Host
@@ -38,6 +39,7 @@ class LoopbackConnector(Connector):
             env={"HOME": os.path.expanduser("~") if os.geteuid() else "/root"},
             cwd="/",
             start_new_session=True,  # so that the whole process group can be killed
+            preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
         self._running.add(process)
         return process

@@ -8,6 +8,7 @@ import subprocess
 from contextlib import suppress
 from typing import IO, cast
 
+from cgroups import dispositions
 from provision.connect.contract import Connector, script
 
 # GUARD wraps the script in a new session on the host. It is a single line so that any login shell
@@ -37,6 +38,7 @@ class Session:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
+            preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
         pipes = self._process.stdin, self._process.stdout, self._process.stderr
         self._stdin, self.stdout, self.stderr = cast("tuple[IO[bytes], ...]", pipes)

@@ -23,6 +23,7 @@ from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
+from provision.doctor import logout
 from provision.doctor.leftovers import leftovers
 from provision.doctor.trials import (
     CGROUPS,
@@ -83,6 +84,7 @@ def _this_machine(inventory: Inventory) -> Iterator[Finding]:
     yield from _try((*raft_trials(inventory), *disk_trials(inventory)), _run_here)
     yield from _disk(_run_here(_space(data))[1], data)
     yield from _cgroups()
+    yield from (Finding(WARNING, "logout", *risk) for risk in logout.on_this_machine(inventory))
     if has_namespace and os.geteuid() == 0:
         trials, remove = namespaces(secrets.token_hex(3))
         try:
@@ -106,6 +108,9 @@ def _host(inventory: Inventory, connector: Connector) -> list[Finding]:
     findings += _try((*raft_trials(inventory), *disk_trials(inventory)), run)
     findings += _disk(run(_space(host.data))[1], host.data)
     findings += _try((CGROUPS, *PARTITIONS), run)
+    if python >= PYTHON_AT_LEAST:
+        risks = logout.on_ssh_host(inventory, connector)
+        findings += [Finding(WARNING, "logout", *risk) for risk in risks]
     others = f"find {host.data} -mindepth 2 -maxdepth 2 -type d ! -name env"
     _, folders = run(f"{others} ! -path '{inventory.cluster_folder(host)}/*' 2>/dev/null")
     fix = "Destroy that cluster if it is no longer in use."

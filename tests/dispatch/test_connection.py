@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import psutil
@@ -174,11 +173,20 @@ def test_a_command_ends_with_its_caller(cluster: TestCluster, c: Connection) -> 
     with pytest.raises(CommandTimedOut):
         c.run(line, timeout=0.5)
     poll(lambda: not runs(sleep))
-    with c, ExitStack() as restore:
-        restore.callback(signal.signal, signal.SIGHUP, signal.signal(signal.SIGHUP, signal.SIG_IGN))
-        c.run(" ".join(sleep), pty=True, asynchronous=True)  # as if under nohup
+    with c:  # closing the terminal is not enough to end this command
+        c.run(f"trap '' HUP; {' '.join(sleep)}", pty=True, asynchronous=True)
         poll(lambda: runs(sleep))
     poll(lambda: not runs(sleep))
+
+
+def test_a_caller_that_cannot_see_exit_codes_is_refused(c: Connection) -> None:
+    # If SIGCHLD is ignored, expect an error instead of exit code 0
+    previous = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        with pytest.raises(faultline.Error, match="SIGCHLD"):
+            c.run("false")
+    finally:
+        signal.signal(signal.SIGCHLD, previous)
 
 
 @needs_namespaces

@@ -37,8 +37,9 @@ def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> Non
     os.setpgid(0, 0)
     gc.set_threshold(100_000)  # most objects live until the task finishes, so collect rarely
     threading.Thread(target=_end_with_worker, daemon=True).start()
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # the worker is responsible for stopping it
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # The worker stops the task. Unlike SIG_IGN, a handler does not affect programs that it runs.
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: None)
     file = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
     os.dup2(file, 1)
     os.dup2(file, 2)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from cgroups import dispositions
 from faultline.faults.targets import Target
 from faultline.history.recording import clock
 from faultline.imports import PREAMBLE
@@ -62,6 +63,7 @@ class Client:
                     self._theirs.fileno(),
                 ],
                 start_new_session=True,
+                preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
             )
 
     def stage(self) -> int:

@@ -79,7 +79,7 @@ def supervised(
             yield terminate(shlex.quote(facts.python_path), folder, users)
         # supervisord starts listening before it daemonizes, so there is no need to wait. If an
         # instance from an interrupted run wins the race, this one fails and we wait for the winner.
-        start = f"{folder}/env/bin/supervisord -c {folder}/etc/supervisord.conf"
+        start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
         start = f"cd {folder} && {{ {start} || {_wait(folder)}; }}"
         if unit:
             start = (

@@ -1,0 +1,34 @@
+"""Keep a caller's ignored and blocked signals from reaching the programs that we start.
+
+Both survive exec, and a shell cannot trap a signal that was ignored when it started. `nohup`
+ignores SIGHUP, `&` in a script ignores SIGINT and SIGQUIT, and Python ignores SIGPIPE and SIGXFSZ.
+
+Only reset a child that has its own process group. Any other child receives the terminal's signals
+together with its parent, so it needs the same protection from them.
+"""
+
+import signal
+from collections.abc import Callable
+
+IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
+
+
+def reset() -> None:
+    """Stop ignoring and blocking signals. Call this just before exec."""
+    for number in _ignored():
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def reset_in_child() -> Callable[[], None] | None:
+    """Return a `preexec_fn` that starts a subprocess with no ignored or blocked signals.
+
+    This is usually None, which lets `subprocess` use the faster vfork. `reset` takes no locks, so
+    it is safe in a program with threads.
+    """
+    inherited = _ignored() - IGNORED_BY_PYTHON or signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    return reset if inherited else None
+
+
+def _ignored() -> set[int]:
+    return {one for one in signal.valid_signals() if signal.getsignal(one) == signal.SIG_IGN}

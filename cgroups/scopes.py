@@ -1,0 +1,122 @@
+"""Move a process into its own systemd scope, so that it and its future children survive a logout.
+
+logind tracks a login session by its cgroup, so `setsid` and `nohup` do not escape it. Root gets a
+system scope. Other users get a scope from their own service manager, which stops after their last
+logout unless lingering is enabled. systemd removes a scope when its last process exits.
+
+This makes the same D-Bus call as `systemd-run --scope`, which cannot move a running process.
+"""
+
+import os
+import pwd
+import re
+import shlex
+import subprocess
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+SYSTEMD = (
+    "org.freedesktop.systemd1",
+    "/org/freedesktop/systemd1",
+    "org.freedesktop.systemd1.Manager",
+)
+LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
+PROC, LINGERING = Path("/proc"), Path("/var/lib/systemd/linger")
+#: Matches systemd's line in /proc/PID/cgroup, with cgroup v1 or v2.
+USER_SLICE = r"(?m)^\d+:(?:name=systemd)?:/user\.slice/user-(\d+)\.slice/(session-)?"
+INITIAL_PID_NAMESPACE = "pid:[4026531836]"
+ANSWER_SECONDS = 10.0
+POLL_SECONDS = 0.002
+
+
+class Login(NamedTuple):
+    """The login that a process belongs to, through a session or the user's service manager."""
+
+    user: str
+    is_session: bool
+
+    def lingers(self) -> bool:
+        return (LINGERING / self.user).exists()
+
+    def kills_at_logout(self) -> bool:
+        """Return True if logging out ends the process. Raises OSError if logind does not answer."""
+        if not self.is_session:
+            return not self.lingers()
+        settings = ("KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers")
+        reply = _busctl("get-property", *LOGIND, *settings)
+        (_, kills), (_, _, *only), (_, _, *excluded) = map(shlex.split, reply.splitlines())
+        if self.user in (excluded or ["root"]):
+            return False
+        return self.user in only if only else kills == "true"
+
+
+def login_of(pid: int) -> Login | None:
+    """Return a process's login, or None if it has none, as in a system service or a container."""
+    if not (match := re.search(USER_SLICE, _cgroups(pid))):
+        return None
+    user = match[1]
+    with suppress(KeyError):
+        user = pwd.getpwuid(int(user)).pw_name
+    return Login(user, is_session=bool(match[2]))
+
+
+def leave_login(pid: int, *names: str) -> None:
+    """Move a process from its login to a new scope, `faultline-NAMES-RANDOM.scope`, if possible.
+
+    If systemd refuses, the process stays where it is. `fab doctor` reports that.
+    """
+    with suppress(OSError):
+        if not (login := login_of(pid)) or not _shares_pids_with_systemd():
+            return
+        unit = "-".join(("faultline", *names, os.urandom(4).hex())) + ".scope"
+        if os.geteuid() == 0:
+            _start("--system", unit, pid)
+        # Without lingering, a session that logind leaves alone outlives the user's manager.
+        elif login.is_session and (login.lingers() or login.kills_at_logout()):
+            _start("--user", unit, pid)
+
+
+def _shares_pids_with_systemd() -> bool:
+    """Return False in a nested PID namespace, where systemd would move an unrelated process."""
+    if os.readlink(PROC / "self/ns/pid") == INITIAL_PID_NAMESPACE:
+        return True
+    is_our_proc = os.readlink(PROC / "self") == str(os.getpid())
+    return is_our_proc and (PROC / "1/comm").read_bytes() == b"systemd\n"
+
+
+def _start(manager: str, unit: str, pid: int) -> None:
+    deadline = time.monotonic() + ANSWER_SECONDS
+    properties = f"2 PIDs au 1 {pid} CollectMode s inactive-or-failed".split()
+    method = ("StartTransientUnit", "ssa(sv)a(sa(sv))")
+    _busctl(manager, "call", *SYSTEMD, *method, unit, "fail", *properties, "0")
+    # systemd replies before it moves the process.
+    while unit not in _cgroups(pid) and time.monotonic() < deadline:
+        time.sleep(POLL_SECONDS)
+
+
+def _cgroups(pid: int) -> str:
+    try:
+        return (PROC / f"{pid}/cgroup").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def _busctl(*words: str) -> str:
+    path = os.environ.get("PATH", os.defpath)
+    try:
+        done = subprocess.run(
+            ["busctl", *words],
+            env={"PATH": path, "XDG_RUNTIME_DIR": f"/run/user/{os.geteuid()}"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=ANSWER_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise TimeoutError(f"busctl timed out after {ANSWER_SECONDS:g} s.") from None
+    if done.returncode:
+        raise OSError(done.stderr.strip() or f"busctl exited with status {done.returncode}.")
+    return done.stdout

@@ -1,0 +1,72 @@
+"""Keep a host's processes running after the user who started them logs out.
+
+    python -m provision.agent.logout FOLDER
+
+starts the host's supervisord in its own scope (see cgroups/scopes.py), if it has no systemd unit.
+"""
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import NoReturn, TypedDict
+
+from cgroups import dispositions, processes, scopes
+from provision.agent.protocol import Request
+
+
+class LogoutRisks(TypedDict):
+    """What a logout would kill.
+
+    - `user`: the user whose logout would kill a process that we start now, or "".
+    - `lingers`: True if lingering is enabled for that user.
+    - `supervisord`: the PID of the running supervisord if a logout would kill it, or 0.
+    """
+
+    user: str
+    lingers: bool
+    supervisord: int
+
+
+class CheckLogout(Request[LogoutRisks]):
+    def run(self, folder: str) -> LogoutRisks:
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as trial:
+            leave_login(folder, "doctor", trial.pid)
+            login = killed_by(trial.pid)
+        pid = _supervisord(folder)
+        return LogoutRisks(
+            user=login.user if login else "",
+            lingers=bool(login and login.lingers()),
+            supervisord=pid if pid and killed_by(pid) else 0,
+        )
+
+
+def leave_login(folder: str, purpose: str, pid: int = 0) -> None:
+    """Move a process (by default, this one) to a scope named after the cluster and the host."""
+    scopes.leave_login(pid or os.getpid(), *Path(folder).parts[-2:], purpose)
+
+
+def killed_by(pid: int) -> scopes.Login | None:
+    """Return the login whose end would kill a process. Raises OSError if that is unknown."""
+    login = scopes.login_of(pid)
+    return login if login and login.kills_at_logout() else None
+
+
+def _supervisord(folder: str) -> int:
+    with suppress(OSError, ValueError):
+        pid = int(Path(folder, "run/supervisord.pid").read_text())
+        if f"{folder}/etc/supervisord.conf" in processes.command_line(pid):
+            return pid
+    return 0
+
+
+def main(folder: str) -> NoReturn:
+    leave_login(folder, "supervisord")
+    dispositions.reset()
+    program = f"{folder}/env/bin/supervisord"
+    os.execl(program, program, "-c", f"{folder}/etc/supervisord.conf")  # noqa: S606 - no shell
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])
