@@ -21,7 +21,8 @@ def check_ports(
 ) -> None:
     """Test the links to and from the hosts in `tallies`, and count blocked links as failures.
 
-    `reached` names the hosts in `tallies` that have responded. A note lists any untested links.
+    `reached` names the hosts in `tallies` that have responded. If no host has failed, a note
+    explains why any links could not be tested.
     """
     survey, inventory = Survey(cluster, tallies.keys() - reached), cluster.inventory
     links = [
@@ -44,11 +45,16 @@ def check_ports(
         # This comes first because it may explain an earlier error, such as a replica's timeout.
         tally.error = f"{text}\n{tally.error}".strip()
         tally.failed += 1
-    if survey.untested:
-        reporter.note(
-            "Could not test all connections between the hosts:"
-            f" {', '.join(sorted(survey.untested))}."
-        )
+    if survey.untested and not any(tally.failed for tally in tallies.values()):
+        reporter.note(_note(survey.untested))
+
+
+def _note(untested: set[tuple[str, str]]) -> str:
+    hosts = defaultdict(list)
+    for name, reason in sorted(untested):
+        hosts[reason].append(name)
+    named = " or ".join(f"{', '.join(names)} ({reason})" for reason, names in hosts.items())
+    return f"Could not test whether a firewall blocks {named}."
 
 
 def _message(errors: dict[Link, str]) -> str:

@@ -44,8 +44,8 @@ class Survey:
         self.servers = {redis.port: "redis"}
         if redis.replication == "wait":
             self.servers[redis.sentinel_port] = "sentinel"
-        self.absent = dict.fromkeys(unavailable, "is unavailable")
-        self.untested: set[str] = set()
+        self.absent = dict.fromkeys(unavailable, "unavailable")
+        self.untested: set[tuple[str, str]] = set()  # (host, reason)
 
     def blocked(self, links: list[Link], starting: Collection[str]) -> dict[Link, str]:
         """Return the errno name for each blocked link. Wait for servers on the `starting` hosts."""
@@ -66,7 +66,7 @@ class Survey:
             if listened or errors[link] not in ("ECONNREFUSED", "ECONNRESET"):
                 blocked[link] = errors[link]
             else:
-                self.untested.add(f"{link.target.name} is not listening on port {link.port}")
+                self.untested.add((link.target.name, f"not listening on port {link.port}"))
         return blocked
 
     def _probe(self, links: list[Link], seconds: float) -> dict[Link, str]:
@@ -93,14 +93,14 @@ class Survey:
         for name, error in errors.items():
             is_new = isinstance(error, AgentError) and error.cause == "not_provisioned"
             is_new |= self.cluster.connector(self.cluster.inventory.host(name)).lacks_network
-            self.absent[name] = "is not provisioned" if is_new else "is unavailable"
+            self.absent[name] = "not provisioned" if is_new else "unavailable"
         return answers
 
     def _present(self, links: Iterable[Link]) -> Iterator[Link]:
         """Yield the links whose hosts both respond to the controller."""
         for link in links:
             if names := self.absent.keys() & {link.source.name, link.target.name}:
-                self.untested |= {f"{name} {self.absent[name]}" for name in names}
+                self.untested |= {(name, self.absent[name]) for name in names}
             else:
                 yield link
 
@@ -110,7 +110,7 @@ class Survey:
         for link in self._present(links):
             server = (link.target, self.servers[link.port])
             if reasons := {
-                f"a {fault['fault']} fault is active on {host.name}"
+                (host.name, f"active {fault['fault']} fault")
                 for host in (link.source, link.target)
                 for fault in states[host.name]["faults"]
                 if fault["fault"] == "partition" or (host, fault["target"]) == server
