@@ -15,6 +15,7 @@ machine. If the kernel rejects a step, a warning goes to standard error and the 
 import ctypes
 import os
 import pwd
+import re
 import signal
 import sys
 from collections.abc import Iterator
@@ -24,8 +25,11 @@ from typing import NoReturn
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWUSER = 1 << 17, 1 << 26, 1 << 27, 1 << 28
 MS_NOSUID, MS_NODEV, MS_BIND, MS_REC, MS_SLAVE = 2, 4, 1 << 12, 1 << 14, 1 << 19
-MNT_DETACH = 2
+MS_RDONLY, MNT_DETACH = 1, 2
 SHARED_MEMORY, SOCKETS, SCRATCH = "/dev/shm", "/run/postgresql", "/tmp"  # noqa: S108
+NSSWITCH, NSCD = "/etc/nsswitch.conf", "/var/run/nscd"
+#: The sources of users and groups that work in a host's network without help from nscd.
+LOCAL_SOURCES = {"files", "systemd", "sss"}
 #: The UID and GID to use if the namespace's root is mapped to the real root.
 NOBODY = 65534
 
@@ -51,6 +55,8 @@ def _isolate(settings: dict[str, str], hosts: dict[str, str]) -> None:
         if "name" in settings:
             with _warn_on_failure("will use the machine's hostname"):
                 _set_names(settings["name"], hosts)
+            with _warn_on_failure("may be unable to resolve the hosts' names"):
+                _prefer_hosts_file()
         if "memory" in settings:
             with _warn_on_failure("may leave shared memory behind"):
                 _call("unshare", CLONE_NEWIPC)
@@ -84,6 +90,20 @@ def _set_names(name: str, hosts: dict[str, str]) -> None:
     _mount_over("/etc/hosts", "\n".join([*lines, ""]))
     with suppress(FileNotFoundError):
         _mount_over("/etc/hostname", f"{name}\n")
+
+
+def _prefer_hosts_file() -> None:
+    """Look up names in our /etc/hosts before asking daemons, which only see the machine's file."""
+    # If this variable is set, glibc bypasses nscd for host names, even if nscd starts later.
+    os.environ.setdefault("LOCALDOMAIN", "")
+    config = _read(NSSWITCH) if os.path.exists(NSSWITCH) else ""
+    reordered = re.sub(r"(?m)^[ \t]*hosts[ \t]*:(?![ \t]*files\b)", "hosts: files ", config)
+    if reordered != config:
+        _mount_over(NSSWITCH, reordered)
+    # Programs such as sudo drop the variable, so also hide nscd unless user lookups may need it.
+    sources = " ".join(re.findall(r"(?m)^\s*(?:passwd|group)\s*:([^#\n]*)", config))
+    if os.path.isdir(NSCD) and LOCAL_SOURCES.issuperset(re.sub(r"\[.*?]", " ", sources).split()):
+        _mount("tmpfs", NSCD, MS_RDONLY, "tmpfs")
 
 
 def _real_user() -> tuple[int, int] | None:

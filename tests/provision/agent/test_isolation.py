@@ -106,3 +106,47 @@ def test_a_user_without_an_entry_in_passwd_gets_one() -> None:
         pytest.skip("this machine allows no user namespaces")
     done = run(user, ["user"], "echo $(id -u; id -g; id -un)")
     assert (done.stdout, done.stderr) == ("54321 54322 user54321\n", "")
+
+
+#: Runs its arguments on a machine with a private nsswitch.conf and nscd.
+MACHINE = """
+cd {folder} && mount -t tmpfs tmpfs /run && mount --bind nsswitch.conf /etc/nsswitch.conf || exit
+mkfifo start started
+(
+    cat start; mkdir /run/nscd; /usr/sbin/nscd -F -f nscd.conf &
+    until /usr/sbin/nscd -g; do sleep 0.1; done; : >started
+) >/dev/null 2>&1 &
+{first}
+"$@"
+"""
+START_NSCD = ": >start; cat started;"
+
+
+@pytest.mark.needs("nscd")
+@pytest.mark.parametrize(
+    ("config", "first", "prefix"),
+    [
+        pytest.param("hosts: files", START_NSCD, "env -i", id="nscd"),
+        pytest.param("hosts: files", "", START_NSCD, id="nscd starts later"),
+        pytest.param(
+            "hosts: files\npasswd: files ldap",
+            START_NSCD,
+            "test -S /run/nscd/socket &&",
+            id="user lookups need nscd",
+        ),
+        pytest.param("hosts: resolve [!SUCCESS=return] files", "", "", id="resolve"),
+    ],
+)
+def test_names_resolve_despite_daemons(
+    tmp_path: Path, config: str, first: str, prefix: str
+) -> None:
+    require_root()
+    # Given a machine on which a daemon has the last word on host names
+    (tmp_path / "nsswitch.conf").write_text(f"{config}\n")
+    (tmp_path / "nscd.conf").write_text("enable-cache hosts yes\nenable-cache passwd yes\n")
+    private = ["timeout", "-sKILL", "120", "unshare", "--mount", "--net", "--pid", "--kill-child"]
+    machine = [*private, "sh", "-c", MACHINE.format(folder=tmp_path, first=first), "sh"]
+    # If a command in a host looks up a host and a user, expect it to find both
+    ask = f"{prefix} /usr/bin/getent hosts h2; id -un 1"
+    done = run(machine, ["name=h1", "host=h2:198.18.0.2"], ask)
+    assert (done.stdout.split(), done.stderr) == (["198.18.0.2", "h2", "daemon"], "")
