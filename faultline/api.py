@@ -13,7 +13,7 @@ from faultline.dispatch import command_process
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.studies import StudyCommands
 from faultline.tasks.command import Error
-from faultline.testing import host_network
+from faultline.testing import host_names, host_network
 from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import capabilities
 from provision.connect.netns import NAMESPACES
@@ -166,6 +166,7 @@ class Cluster(CoreCluster, StudyCommands):
                     else f"Cannot enter {host}'s namespace: {error.strerror}."
                     f" Run `{program} provision`."
                 ) from None
+            host_names.register(self.addresses)
             yield
 
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import errno
 import os
 import socket
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from fcntl import ioctl
 from pathlib import Path
 from typing import Any
 
 from provision import own_namespaces
-from provision.connect.netns import NAMESPACES, enter
+from provision.connect.netns import enter
 
 #: The ioctl that returns a file descriptor for a socket's network namespace.
 SIOCGSKNS = 0x894C
@@ -109,33 +108,12 @@ def _init_inside(
     _init(self, family, type, proto, fileno)
 
 
-@contextmanager
-def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
-    """Block Python code outside the cluster from connecting to the hosts' addresses.
-
-    Such connections would leave this machine instead of reaching a host. ``reasons`` maps each
-    blocked address to an error message. Because clients often swallow exceptions, the message is
-    also passed to the ``tell`` callback.
-    """
-    home = os.stat("/proc/self/ns/net").st_ino
-    if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
-        yield  # this program runs on a host
-        return
-
-    def connect(self: socket.socket, address: Any) -> None:
-        if isinstance(address, tuple) and address[0] in reasons and _network(self) in (None, home):
-            tell(reasons[address[0]])
-            raise OSError(errno.ENETUNREACH, reasons[address[0]])
-        super(socket.socket, self).connect(address)
-
-    socket.socket.connect = connect  # type: ignore[method-assign, assignment]
-    try:
-        yield
-    finally:
-        del socket.socket.connect
+def thread_network() -> int:
+    """Return the inode of the network namespace in which this thread creates its sockets."""
+    return os.stat(_thread.namespace or "/proc/thread-self/ns/net").st_ino
 
 
-def _network(connection: socket.socket) -> int | None:
+def socket_network(connection: socket.socket) -> int | None:
     """Return the inode of a socket's network namespace.
 
     Return None if the namespace belongs to another user, such as root.

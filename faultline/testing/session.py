@@ -19,7 +19,7 @@ from faultline.history.recording import LOG, wall_clock
 from faultline.history.verdict import Verdict
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import cluster_environment
-from faultline.testing.host_network import guarded
+from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from faultline.testing.setup_logs import keeping_logs
 from provision.connect.factory import capabilities

@@ -65,14 +65,19 @@ def test_sockets_made_inside_a_host_stay_there(
     with cluster.inside("h1"), ThreadPoolExecutor(1) as inherits:
         inherits.submit(int).result()
         made = inherits.submit(socket.socket)
-    assert host_network._network(made.result()) != os.stat("/proc/self/ns/net").st_ino
-    # If a socket outside connects to a host, expect a refusal: it would leave this machine
-    with (
-        host_network.guarded({"127.0.0.9": "127.0.0.9 is h1: connect inside"}),
-        socket.socket() as outside,
-        pytest.raises(OSError, match=r"127\.0\.0\.9 is h1: connect in"),
-    ):
-        outside.connect(("127.0.0.9", 7000))
+    assert host_network.socket_network(made.result()) != os.stat("/proc/self/ns/net").st_ino
+
+    # If a host's name is used in the block, expect it to resolve, also in asyncio's threads
+    async def resolve() -> object:
+        return (await asyncio.get_running_loop().getaddrinfo("h2", 7000))[0][4]
+
+    with cluster.inside("h1"), socket.socket() as unbound:
+        assert asyncio.run(resolve()) == (socket.gethostbyname("h2"), 7000) == ("198.18.0.2", 7000)
+        unbound.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)  # h1 has no address yet
+        unbound.bind(("h1", 0))
+        assert unbound.getsockname()[0] == "198.18.0.1"
+    with pytest.raises(socket.gaierror):
+        socket.getaddrinfo("h2", 7000, flags=socket.AI_NUMERICHOST)
 
     # If a block raises, expect the thread to be back; if a host is not there, expect a remedy
     async def coroutine() -> None:

@@ -1,0 +1,76 @@
+"""Stop Python code outside the cluster from sending packets to the hosts' addresses.
+
+Such packets would leave this machine instead of reaching a host. The guard is an audit hook, so it
+sees every Python socket, including those of `ssl` and `asyncio`. It cannot see the sockets of C
+libraries or other programs.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+from faultline.testing.host_network import socket_network
+from provision.connect.netns import NAMESPACES
+
+#: The audit events whose arguments are a socket and a destination. `connect_ex` raises the first.
+EVENTS = frozenset({"socket.connect", "socket.sendto", "socket.sendmsg"})
+
+_checks: list[Callable[[socket.socket, Any], None]] = []
+
+
+@contextmanager
+def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
+    """Raise OSError whenever a socket outside the cluster connects or sends to a blocked address.
+
+    ``reasons`` maps each blocked address to an error message. Because clients often swallow
+    exceptions, the message is also passed to the ``tell`` callback. Even `connect_ex` raises the
+    error, because a test could mistake an error code for the effect of a partition.
+    """
+    home = os.stat("/proc/self/ns/net").st_ino
+    if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
+        yield  # this program runs on a host
+        return
+
+    def check(sender: socket.socket, destination: Any) -> None:
+        for address in _addresses(sender.family, destination):
+            if address in reasons and socket_network(sender) in (None, home):
+                tell(reasons[address])
+                raise OSError(errno.ENETUNREACH, reasons[address])
+
+    _install_hook()
+    _checks.append(check)
+    try:
+        yield
+    finally:
+        _checks.remove(check)
+
+
+@cache  # audit hooks cannot be removed, so all guards share one
+def _install_hook() -> None:
+    def hook(event: str, arguments: tuple[Any, ...]) -> None:
+        if event in EVENTS:
+            for check in _checks:
+                check(*arguments)
+
+    sys.addaudithook(hook)
+
+
+def _addresses(family: int, destination: Any) -> list[str]:
+    """Return a destination's IP addresses in standard form, however its host is written."""
+    if family not in (socket.AF_INET, socket.AF_INET6) or destination is None:
+        return []
+    host = destination[0] if isinstance(destination[0], str) else bytes(destination[0])
+    if host in ("", "<broadcast>"):
+        return []
+    try:
+        found = socket.getaddrinfo(host, None, family, socket.SOCK_STREAM)
+    except (socket.gaierror, UnicodeError):
+        return []
+    return [str(address[0]).removeprefix("::ffff:") for *_, address in found]

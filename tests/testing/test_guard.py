@@ -1,0 +1,64 @@
+"""The guard against sending packets to a host's address from outside the cluster."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+from tests.machine import needs_namespaces
+from tests.netns import CHECKOUT
+
+PROGRAM = """
+import _socket, asyncio, ssl, sys
+from contextlib import suppress
+from socket import *
+from faultline.testing.guard import guarded
+
+async def datagram():
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.create_datagram_endpoint(asyncio.DatagramProtocol, family=AF_INET)
+    transport.sendto(b"x", to)
+
+to, udp, told = ("127.0.0.1", 7000), socket(type=SOCK_DGRAM), []
+for call in sys.argv[1:]:
+    with guarded({to[0]: "blocked"}, told.append), suppress(OSError):
+        eval(call)
+    socket().connect_ex(to)  # the guard has ended
+    if told == ["blocked"]:
+        print(call)
+    told.clear()
+
+with guarded({to[0]: "blocked"}):
+    one, other = socketpair()
+    one.sendmsg([b"x"])
+    try:
+        udp.sendto(b"x", to)
+    except OSError as error:
+        print(error.strerror)
+"""
+BLOCKED = [
+    "socket().connect(to)",
+    "socket().connect_ex(to)",
+    "_socket.socket().connect(to)",
+    "udp.sendto(b'x', to)",
+    "udp.sendmsg([b'x'], [], 0, to)",
+    "socket().sendto(b'x', MSG_FASTOPEN, to)",
+    "socket().connect((b'127.0.0.1', 7000))",
+    "socket().connect((bytearray(b'127.0.0.1'), 7000))",
+    "socket().connect(('127.1', 7000))",
+    "socket().connect(('localhost', 7000))",
+    "socket(AF_INET6).connect(('::ffff:7f00:1', 7000))",
+    "ssl.create_default_context().wrap_socket(socket(), server_hostname='h1').connect_ex(to)",
+    "asyncio.run(asyncio.open_connection(*to))",
+    "asyncio.run(datagram())",
+]
+ALLOWED = ["socket().connect(('127.0.0.2', 7000))", "socket(AF_UNIX).connect('/nonexistent')"]
+
+
+@needs_namespaces
+def test_every_way_of_sending_is_blocked() -> None:
+    # Given an empty network, so that no packet can leave even if the guard is broken
+    command = ["unshare", "--net", sys.executable, "-c", PROGRAM, *BLOCKED, *ALLOWED]
+    # If each call is made, expect only those that name the blocked address to be reported
+    printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
+    assert printed.splitlines() == [*BLOCKED, "blocked"]
