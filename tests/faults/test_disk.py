@@ -18,7 +18,8 @@ from selenium.webdriver.common.by import By
 import faultline
 from faultline.chaos import scenario
 from provision.agent.disk import Disk
-from provision.agent.faults import full_disk
+from provision.agent.faults import full_disk, power
+from provision.agent.programs import stopping, supervisord
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.disks import devices, give_disks, killed_in_copy
 from tests.machine import require_disks
@@ -95,6 +96,20 @@ def test_a_cut_drops_what_was_not_synced(cluster: TestCluster) -> None:
     assert not file(cluster, "h2", "saved").exists()
     assert (in_force(cluster), cluster.json("faults")["exits"]) == ([], [])
     poll(lambda: len(devices(cluster)) == 2)
+
+
+def test_a_slow_cut_lists_the_programs_that_died_before_its_end(cluster: TestCluster) -> None:
+    # Given a frozen host
+    folder = str(cluster.folder("h1"))
+    pid = supervisord.main_process(folder, "node").pid
+    power.freeze(folder, 0)
+    try:
+        # If a program is killed before the second step, as supervisord does after a timeout
+        stopping.await_stop(folder, "node", kill=True)
+        # Expect it to be listed anyway
+        assert power.FinishPowerCut().run(folder)["killed"] == {"node": pid}
+    finally:
+        power.power_on(folder, [])
 
 
 def test_a_host_stays_off_until_the_last_of_its_faults_ends(cluster: TestCluster) -> None:

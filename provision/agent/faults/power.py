@@ -28,6 +28,8 @@ from provision.agent.records import history
 from provision.agent.records.records import Record, Records
 
 DUE, DONE = "run/power-cut.due", "run/power-cut.done"
+#: The PIDs of the frozen programs. If the second step is late, supervisord has already killed some.
+FROZEN = "run/power-cut.frozen"
 #: The maximum number of seconds to wait for the scheduled time, in case this host's clock is wrong.
 LONGEST_WAIT = 2.0
 #: How long to wait for writes to the disk to stop before giving up.
@@ -84,6 +86,7 @@ def freeze(data: str, moment: float, fault_id: str = "") -> None:
         for member in members:
             member.send(signal.SIGSTOP)
         host.pause()
+        Path(data, FROZEN).write_text(json.dumps(_pids(data)))
         for program in programs:
             stopping.request_stop(data, program["name"])  # its SIGTERM stays pending
 
@@ -110,6 +113,7 @@ def _cut_if_due(data: str) -> None:
         history.add_losses(Records(data).folder, Path(data, DUE).read_text(), shortened)
     finally:
         Path(data, DUE).unlink()  # a failed power cut must not keep the host down
+        Path(data, FROZEN).unlink(missing_ok=True)
         disk.copy.unlink(missing_ok=True)
         disk.mount()
 
@@ -123,9 +127,14 @@ def _processes(data: str) -> ProcessTree:
     return ProcessTree(processes.look(pid), with_top=False)
 
 
-def _kill(data: str) -> dict[str, int]:
+def _pids(data: str) -> dict[str, int]:
+    """Return the PID of each program's main process, or 0 if the program is not running."""
     programs = supervisord.programs(data)
-    pids = {one["name"]: process_tree.main_process(one["pid"]).pid for one in programs}
+    return {one["name"]: process_tree.main_process(one["pid"]).pid for one in programs}
+
+
+def _kill(data: str) -> dict[str, int]:
+    pids = _pids(data)
     members = _processes(data).members()
     reapers = [member for member in members if process_tree.is_reaper(member.pid)]
     for member in reversed(members):
@@ -135,6 +144,9 @@ def _kill(data: str) -> dict[str, int]:
     for name in pids:
         stopping.request_stop(data, name)
         stopping.await_stop(data, name, kill=True)
+    with suppress(FileNotFoundError, ValueError):  # the first step was interrupted
+        frozen = json.loads(Path(data, FROZEN).read_text())
+        pids = {name: frozen.get(name) or pid for name, pid in pids.items()}
     return {name: pid for name, pid in pids.items() if pid}
 
 
