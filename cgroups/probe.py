@@ -26,9 +26,9 @@ class Measurement:
 
     - `share`: the usage of the whole group, as a percentage of one core.
     - `others`: the same, excluding the spinners.
-    - `throttled`: the number of periods in which the group used up its quota. If this is 0 despite
-      a limit, the machine was too busy for the group to reach the limit.
+    - `throttled`: the number of periods in which the group used up its quota.
     - `pids`: the PIDs in the group, excluding the spinners.
+    - `idle`: the CPU time that the machine had to spare, as a percentage of one core.
     """
 
     seconds: float
@@ -37,6 +37,7 @@ class Measurement:
     limit: float | None
     throttled: int
     pids: list[int]
+    idle: float
 
 
 def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
@@ -52,7 +53,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
     try:
         time.sleep(SETTLE_SECONDS)
         others = [pid for pid in tree.pids(group) if pid not in spinners]
-        throttled = tree.throttled(group)
+        throttled, idle = tree.throttled(group), _idle_seconds()
         started, before = time.monotonic(), [_cpu_seconds(pids) for pids in (spinners, others)]
         time.sleep(seconds)
         # Read the clock before the first sample and after the last. That way, delays on a busy
@@ -60,6 +61,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
         after = [_cpu_seconds(pids) for pids in (spinners, others)]
         elapsed = time.monotonic() - started
         throttled = tree.throttled(group) - throttled
+        idle = (_idle_seconds() - idle) / elapsed * 100
     finally:
         for pid in spinners:
             os.kill(pid, signal.SIGKILL)
@@ -69,7 +71,15 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
         sum(max(0.0, end.get(pid, 0.0) - used) for pid, used in begin.items()) / elapsed * 100
         for begin, end in zip(before, after, strict=True)
     )
-    return Measurement(elapsed, spun + worked, worked, limit, throttled, present)
+    return Measurement(elapsed, spun + worked, worked, limit, throttled, present, idle)
+
+
+def _idle_seconds() -> float:
+    """Return the total idle time of the cores that we may use, including waits for I/O."""
+    cores = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+    with open("/proc/stat") as lines:
+        ticks = sum(int(row[4]) + int(row[5]) for row in map(str.split, lines) if row[0] in cores)
+    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def _cpu_seconds(pids: list[int]) -> dict[int, float]:

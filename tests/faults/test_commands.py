@@ -50,6 +50,25 @@ def test_slow_worker_measured_kept_and_restored(workers: list[Worker]) -> None:
     poll(lambda: not timers(cluster.name), LATE)
 
 
+def test_slow_worker_explains_a_share_far_below_the_limit(workers: list[Worker]) -> None:
+    # Given a worker whose CPU time goes to short-lived processes. As on an overloaded hypervisor,
+    # its cgroup is throttled although the measured processes hardly run.
+    worker = workers[0]
+    script = "read go; while :; do for n in $(seq 12); do timeout 0.2 yes & done; wait; done"
+    with subprocess.Popen(
+        ["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, bufsize=0
+    ) as thief:
+        try:
+            hierarchy().enter(worker.group, thief.pid)
+            thief.stdin.write(b"\n")
+            # If the worker is limited, expect a remark about the low measurement
+            poll(lambda: "busy" in worker.cluster.fab("slow-worker", "--cpu", "20", *LONG).stdout)
+        finally:
+            thief.kill()
+            worker.cluster.fab("restore-worker")
+    poll(lambda: hierarchy().pids(worker.group) == [worker.pid])
+
+
 def test_every_worker_is_in_its_own_group(workers: list[Worker]) -> None:
     user = pwd.getpwnam(workers[0].cluster.inventory.worker_user)
     for worker in workers:

@@ -26,6 +26,8 @@ SLOW_WORKER = SLOW.short("slow-worker", "worker", ends="restore-worker", drawn_a
 #: CPU time is granted in slices, so a measurement can slightly exceed the limit. Allow for that
 #: with a factor plus a few percentage points.
 TOLERANCE, TOLERANCE_POINTS = 1.15, 3.0
+#: A measurement below this fraction of the limit needs an explanation.
+SHORTFALL = 0.8
 
 
 def slow(
@@ -40,7 +42,7 @@ def slow(
         until = time.monotonic() + fault.seconds
         fault.begin({target: _plan(target, limit) for target, limit in limits.items()})
 
-        def measure(target: Target) -> Measured | None:
+        def measure(target: Target) -> tuple[Measured, str] | None:
             try:
                 return _measure(fault.hosts, target)
             except NoEffectError:
@@ -48,10 +50,11 @@ def slow(
                     raise
                 return None
 
-        for target, effect in ({} if unmeasured else fault.each(measure, fault.begun)).items():
-            if effect:
+        for target, found in ({} if unmeasured else fault.each(measure, fault.begun)).items():
+            if found:
+                effect, text = found
                 fault.answer.setdefault("measured", []).append(effect)
-                fault.say(f"{target.label}: measured {_format_share(effect)}")
+                fault.say(f"{target.label}: measured {text}")
             else:
                 fault.say(
                     f"{target.label}: effect unknown (the limit expired during the measurement)"
@@ -96,8 +99,8 @@ def _probe(hosts: Hosts, target: Target) -> CpuShare:
     return hosts.call(target.host, MeasureCpu(program=target.name, group=target.group))
 
 
-def _measure(hosts: Hosts, target: Target) -> Measured:
-    """Measure the target's CPU share. Raises NoEffectError if the limit is not working."""
+def _measure(hosts: Hosts, target: Target) -> tuple[Measured, str]:
+    """Measure and describe the target's CPU share. Raises NoEffectError if it is not limited."""
     probed = _probe(hosts, target)
     effect = Measured(
         host=target.host.name,
@@ -119,9 +122,17 @@ def _measure(hosts: Hosts, target: Target) -> Measured:
             f"The limit does not apply to {probed['escaped']}, which runs outside its cgroup. Run"
             f" `fab logs --host {target.host.name} --process {target.name}` to see why."
         )
-    return effect
+    return effect, f"{effect['percent']:g}% of one core under load{_shortfall(probed, limit)}"
 
 
-def _format_share(effect: Measured) -> str:
-    text = f"{effect['percent']:g}% of one core under load"
-    return text if effect["throttled"] else f"{text} (the machine is too busy to reach the limit)"
+def _shortfall(probed: CpuShare, limit: float) -> str:
+    """Explain a share that is well below the limit, or return "".
+
+    An idle target is never the reason, because the probe supplies the load.
+    """
+    if probed["share"] >= SHORTFALL * limit:
+        return ""
+    if "idle" in probed and probed["share"] + probed["idle"] < limit:
+        return " (the machine is too busy to reach the limit)"
+    # A virtual machine can appear idle while the computer that runs it is overloaded.
+    return " (well below the limit; the machine or its hypervisor may be busy)"

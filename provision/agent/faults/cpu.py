@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import ClassVar, TypedDict
+from typing import ClassVar, NotRequired, TypedDict
 
 from cgroups import processes
 from cgroups.detect import hierarchy
@@ -47,6 +47,7 @@ class CpuShare(TypedDict):
     limit: float | None
     throttled: int
     escaped: str
+    idle: NotRequired[float]  # older agents do not report this
 
 
 class MeasureCpu(Request[CpuShare]):
@@ -67,7 +68,7 @@ class MeasureCpu(Request[CpuShare]):
         escaped = [one for one in outside if processes.find(one.pid, one.start).is_alive]
         return CpuShare(
             seconds=found.seconds, share=found.share, others=found.others, limit=found.limit,
-            throttled=found.throttled, escaped=process_tree.named(escaped),
+            throttled=found.throttled, escaped=process_tree.named(escaped), idle=found.idle,
         )  # fmt: skip
 
 
