@@ -91,6 +91,7 @@ def explain(place: Place, job: str, shell: str) -> str:
     host's IP address could belong to a different machine outside the network namespace.
     """
     first = f"    {shell}\n" if shell else ""
+    tls = _explain_tls(place)
     return f"""\
 Redis on {place["host"]}: {place["socket"]}
 Only root and the user who created the hosts can open this socket.
@@ -106,7 +107,7 @@ Or from Python, in the same shell (requires the redis package):
     import os, redis
     r = redis.Redis(unix_socket_path="{place["socket"]}", username="{USER}",
                     password=os.environ["REDISCLI_AUTH"], decode_responses=True)
-    print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent")){_explain_tls(place)}"""
+    print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent")){tls}"""
 
 
 def _explain_tls(place: Place) -> str:

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +43,8 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
         answer["error"] = str(error)
         if USERS_CHANGED in error.reason:
             answer |= {"ping": False, "changed": ["user admin"]}
+    finally:
+        replica.close()
     return answer
 
 
@@ -66,10 +68,11 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
             if time.monotonic() > deadline and "LOADING" not in error.reason:
                 raise
             if "READONLY" in error.reason:
-                with suppress(Unavailable):
-                    primary = open_replicas(config, "admin")[0]
+                with suppress(Unavailable), closing(open_replicas(config, "admin")[0]) as primary:
                     changed |= primary.library.load(primary.client)
-            time.sleep(POLL_SECONDS)
+        finally:
+            replica.close()  # otherwise, its circuit breaker would keep probing
+        time.sleep(POLL_SECONDS)
 
 
 def restore(config: Config, redis_config: Path) -> dict[str, Any]:

@@ -55,7 +55,7 @@ class SentinelCluster(Cluster):
             "cluster": SERVICE, "host": node.name, "address": "127.0.0.1", "folder": str(place),
             "port": node.port, "sentinel_port": self.sentinel_ports[number].number, "servers": 3,
             "durability": "aof", "aof_fsync": "everysec", "max_memory": 0, "replication": "wait",
-            "down_after": self.down_after,
+            "down_after": self.down_after, "tls": False,
             "hashes": hashes | {"reader": hashes["admin"]},
             "commands": {u: redis_users.commands(u, version, "wait") for u in users},
         }  # fmt: skip

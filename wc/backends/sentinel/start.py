@@ -115,8 +115,7 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """
     has_data, started_before = _has_data(setup), (setup.work / "redis.conf").exists()
     patience = FAILOVER_WAIT_FACTOR * setup.down_after
-    if tls_change.is_pending(setup):
-        tls_change.await_turn(setup, patience)
+    tls_change.await_turn(setup, started_before, patience)
     began = time.monotonic()
     speak_at = began
     while True:

@@ -1,46 +1,51 @@
-"""Start the primary first when TLS is turned on or off.
+"""Start the primary first when TLS is turned on or off, or the certificates change.
 
-Hosts with different TLS settings cannot talk to each other, so a server that switches early falls
-behind while the others carry on. A restart also resets a server's replication offset, which means
-that the Sentinels cannot tell which server is behind. If they promoted it, the other servers would
-discard their newer data. A server therefore stays down until the primary has switched too.
+Hosts may be unable to talk to each other during such a change, so a server that switches early can
+fall behind. A restart also resets a server's replication offset, which means that the Sentinels
+cannot tell which server is behind. If they promoted it, the other servers would discard their newer
+data. A server therefore stays down until it can reach the primary.
 """
 
 from __future__ import annotations
 
-import re
 import socket
 import time
 
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.setup import Setup, say
+from wc.core.files import atomic_file
 
 #: How often to poll the other hosts, in seconds.
-POLL_SECONDS = 0.1
-_TLS_PORT = re.compile(r"^tls-port [1-9]", re.MULTILINE)
+POLL_SECONDS = 0.3
+#: The file in the ``work`` directory that holds the certificate that Redis last started with.
+LAST_CERTIFICATE = "last.crt"
 
 
-def is_pending(setup: Setup) -> bool:
-    """Return True if TLS has been turned on or off since this host's Redis last started.
-
-    On its first start, a server is empty. It must then wait if others have yet to switch.
-    """
-    try:
-        before = (setup.work / "redis.conf").read_text()
-    except FileNotFoundError:
-        running = tuple(each for each in setup.servers if _is_listening((each.host, each.port)))
-        return bool(sentinels.silent(running, setup.login()))
-    return bool(_TLS_PORT.search(before)) != bool(setup.tls)
-
-
-def await_turn(setup: Setup, patience: float) -> None:
-    """Wait until this server is the primary or can reach the primary.
+def await_turn(setup: Setup, started_before: bool, patience: float) -> None:
+    """If TLS is changing, wait until this server is the primary or can reach the primary.
 
     Give up once the primary has been down for ``patience`` seconds, so that it can be replaced.
     """
+    record = setup.work / LAST_CERTIFICATE
+    certificate = setup.tls.certificate.read_text() if setup.tls else ""
+    has_changed = certificate != (record.read_text() if record.exists() else "")
+    must_wait = has_changed if started_before else _others_differ(setup)
+    if must_wait:
+        _await_primary(setup, patience)
+    if has_changed:
+        atomic_file.write(record, certificate)
+
+
+def _others_differ(setup: Setup) -> bool:
+    """Return True if a server accepts connections, but does not respond to this host."""
+    running = tuple(each for each in setup.servers if _is_listening((each.host, each.port)))
+    return bool(sentinels.silent(running, setup.login()))
+
+
+def _await_primary(setup: Setup, patience: float) -> None:
     say(
         "this server is waiting for the primary and a majority of the Sentinels to respond"
-        f" {'with' if setup.tls else 'without'} TLS. Run `fab provision` for all hosts."
+        f" {'with' if setup.tls else 'without'} TLS; if this persists, run `fab provision`"
     )
     login, servers = setup.login(), {(each.host, each.port): each for each in setup.servers}
     deadline = time.monotonic() + patience
