@@ -8,9 +8,24 @@ from pathlib import Path
 
 from cgroups import processes
 from provision.agent import users
+from provision.agent.protocol import Request
 
 ENDING_SECONDS, POLL_SECONDS = 10.0, 0.1
 LISTENING = "0A"
+#: The default limit on connections waiting to be accepted. It is higher since Linux 5.4.
+BACKLOG = 128
+
+
+class FindOverloadedPorts(Request[list[int]]):
+    """Return the TCP ports whose servers are so far behind that new connections may be dropped."""
+
+    def run(self, folder: str) -> list[int]:
+        with open("/proc/net/tcp") as lines:
+            return [
+                int(local.partition(":")[2], 16)
+                for _, local, _, state, queues, *_ in map(str.split, lines)
+                if state == LISTENING and int(queues.partition(":")[2], 16) >= BACKLOG
+            ]
 
 
 def listeners(address: str, port: int) -> list[tuple[str, str, str]]:
