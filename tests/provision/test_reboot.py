@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from cgroups import processes
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARDED
@@ -37,6 +38,11 @@ def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TestCluster]:
         done = cluster.fab("provision")
         assert re.search("systemd .* h1.* reboot", done.stdout + done.stderr)
         yield cluster
+        supervisord = processes.look(
+            int((cluster.folder("h1") / "run/supervisord.pid").read_text())
+        )
+        cluster.fab("destroy", "--yes")
+        assert not processes.find(supervisord.pid, supervisord.start).is_alive
     assert not devices(cluster)
     assert not cluster.folder("h1").exists()
 
@@ -68,6 +74,32 @@ def start_unit(host: TestCluster) -> None:
         connector.run(" && ".join(script))
 
 
+def test_a_forwarded_locale_does_not_reach_commands() -> None:
+    # If the login has a locale that is not installed, expect commands not to inherit it.
+    command = ["env", "LC_ALL=xx_XX", "LC_COLLATE=xx_XX", *GUARDED]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
+        os.write(shell.stdin.fileno(), b"mark 18 0 0\necho $LC_COLLATE. \n\n")
+        assert [shell.stdout.readline() for _ in range(2)] == [b"mark\n", b".\n"]
+
+
+def test_without_systemd_provision_brings_the_host_back(host: TestCluster) -> None:
+    # Given a fault, and a controller that holds the host's lock.
+    host.fab("stop-redis", "--for", "1h")
+    with Hosts(host.inventory) as hosts:
+        connector = hosts.connector(host.inventory.host("h1"))
+        with exclusive_hosts(hosts, list(host.inventory.hosts)):
+            # If the host is reset, expect the controller not to carry on without its lock.
+            reset(host)
+            for _ in range(2):
+                with pytest.raises(ConnectionFailed):
+                    connector.run("true")
+
+    # Expect the fault to be over, and `provision` to remove its record.
+    assert host.json("status", code=1)["faults"] == []
+    host.fab("provision")
+    assert not list(host.folder("h1").glob("run/faults/*"))
+
+
 def test_a_job_survives_a_reset(host: TestCluster) -> None:
     # Given a job that is being followed, and faults that would hold it up for an hour.
     host.fab("slow-worker", "--cpu", "50", "--for", "1h")
@@ -93,29 +125,3 @@ def test_a_job_survives_a_reset(host: TestCluster) -> None:
     poll(lambda: host.all_run("h1"))
     assert host.json("status")["faults"] == []
     assert host.json("provision")["hosts"]["h1"]["changed"] == 0
-
-
-def test_a_forwarded_locale_does_not_reach_commands() -> None:
-    # If the login has a locale that is not installed, expect commands not to inherit it.
-    command = ["env", "LC_ALL=xx_XX", "LC_COLLATE=xx_XX", *GUARDED]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
-        os.write(shell.stdin.fileno(), b"mark 18 0 0\necho $LC_COLLATE. \n\n")
-        assert [shell.stdout.readline() for _ in range(2)] == [b"mark\n", b".\n"]
-
-
-def test_without_systemd_provision_brings_the_host_back(host: TestCluster) -> None:
-    # Given a fault, and a controller that holds the host's lock.
-    host.fab("stop-redis", "--for", "1h")
-    with Hosts(host.inventory) as hosts:
-        connector = hosts.connector(host.inventory.host("h1"))
-        with exclusive_hosts(hosts, list(host.inventory.hosts)):
-            # If the host is reset, expect the controller not to carry on without its lock.
-            reset(host)
-            for _ in range(2):
-                with pytest.raises(ConnectionFailed):
-                    connector.run("true")
-
-    # Expect the fault to be over, and `provision` to remove its record.
-    assert host.json("status", code=1)["faults"] == []
-    host.fab("provision")
-    assert not list(host.folder("h1").glob("run/faults/*"))

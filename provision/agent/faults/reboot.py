@@ -35,7 +35,9 @@ def clean_up(folder: str, record: Record) -> None:
         # Emulated cgroups are ordinary files. Real ones are gone, and healing would recreate them.
         if hierarchy().limit(fault.group) is not None:
             fault.heal(folder, record)
-    elif action in ("Partition", "ShellFault"):
+    elif action == "Partition":
         # Normally nothing is left, but a firewall service may have saved and restored our rules.
-        with suppress(OSError):
+        fault.heal(folder, record._replace(before=None))
+    elif action == "ShellFault":
+        with suppress(OSError):  # the script may expect a process that no longer exists
             fault.heal(folder, record._replace(before=""))

@@ -19,7 +19,7 @@ from provision.agent.records import history
 from provision.agent.records.records import Records
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
-RUNS, SHORT_SECONDS = 3, 60.0
+RUNS, SHORT_SECONDS = 3, 30.0
 #: The longest that `settle` waits, and how often it checks.
 SETTLE_SECONDS, POLL_SECONDS = 10.0, 0.1
 #: The prefixes of the kinds of faults that kill a program, and how late its exit may be logged.
@@ -61,6 +61,7 @@ def settle(folder: str) -> None:
 def _from_log(folder: str) -> dict[str, CrashLoop]:
     faults = history.since(history.read(Records(folder).folder), 0)
     kills = [fault for fault in faults if fault["fault"].startswith(KILLING)]
+    healed = [fault for fault in faults if fault["ended"]]
     started: dict[str, float] = {}
     runs: dict[str, list[float]] = {}
     statuses: dict[str, str] = {}
@@ -72,21 +73,24 @@ def _from_log(folder: str) -> dict[str, CrashLoop]:
             started[name] = at
         else:
             seconds, statuses[name] = at - started.pop(name, 0), event["status"] or ""
-            is_injected = "SIGKILL" in statuses[name] and _was_targeted(kills, name, at)
-            is_crash = event["verb"] == "exited" and seconds < SHORT_SECONDS and not is_injected
-            runs[name] = [*runs.get(name, ()), seconds][-RUNS:] if is_crash else []
+            own = [fault for fault in kills if fault["target"] == name]
+            is_injected = "SIGKILL" in statuses[name] and _was_active(own, at)
+            if event["verb"] == "stopped" or seconds >= SHORT_SECONDS or is_injected:
+                runs.pop(name, None)
+            elif not _was_active(healed, at):  # otherwise, the likely cause is gone
+                runs[name] = [*runs.get(name, ()), seconds][-RUNS:]
+    # Ignore the length of the first run, which may have begun long before the trouble did.
     return {
-        name: CrashLoop(statuses[name], started.get(name, math.inf) + 2 * max(lengths) + 1)
+        name: CrashLoop(statuses[name], started.get(name, math.inf) + 2 * max(lengths[1:]) + 1)
         for name, lengths in runs.items()
         if len(lengths) == RUNS
     }
 
 
-def _was_targeted(faults: list[dict[str, Any]], name: str, at: float) -> bool:
+def _was_active(faults: list[dict[str, Any]], at: float) -> bool:
     return any(
         fault["began"] - LATE_SECONDS <= at <= (fault["ended"] or at) + LATE_SECONDS
         for fault in faults
-        if fault["target"] == name
     )
 
 

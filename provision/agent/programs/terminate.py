@@ -84,6 +84,7 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     The process must meet one of these conditions, which are chosen to exclude a user's interactive
     shell:
 
+    - It is the supervisord that the host's systemd unit started.
     - Its environment points to the host's supervisord.
     - It runs in the host's directory, and its command line mentions that directory.
     - It runs in the host's directory, belongs to one of `uids` and has no terminal.
@@ -92,6 +93,8 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     names_folder = any(f"{folder}/" in word for word in words)
     if names_folder and words[1:5] == ["-I", "-m", "cgroups", "exec"]:
         return True  # it cannot be inspected while it is switching users
+    if words[1:3] == [f"{folder}/env/bin/supervisord", "-n"]:
+        return True  # in the foreground, it does not change to the host's directory
     if owner.st_uid not in uids:
         return names_folder and _works_inside(process.pid, folder)
     with users.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
