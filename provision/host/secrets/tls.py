@@ -42,6 +42,13 @@ def plan(
 
     switching = [host for host in provisioned if ("tls" in survey.facts[host].config) != wanted]
     require_together(f"turn TLS {'on' if wanted else 'off'}", switching)
+    for host, facts in survey.facts.items():
+        # The files may be up to date while the programs still run with the previous settings.
+        if host not in hosts and facts.pending and facts.host_certificate:
+            note(
+                f"Provisioning of {host.name} was interrupted, so its TLS settings may be out of"
+                " date. Run `fab provision` without --limit."
+            )
     if not wanted:
         if survey.inventory.cluster.connection == "ssh":
             note(PLAINTEXT_NOTE)

@@ -33,6 +33,7 @@ class Cluster:
         self.inventory = replace(inventory, hosts=hosts)
         self.configs: dict[str, dict[str, object]] = {}
         self.days_ahead = dict.fromkeys(ALL, 0)
+        self.pending: frozenset[str] = frozenset()
         self.fetched: list[str] = []
         self.notes: list[str] = []
 
@@ -48,6 +49,7 @@ class Cluster:
             host_certificate=found.get(etc / HOST, b""),
             clock=int(time.time()) + 86400 * self.days_ahead[name],
             config=self.configs.get(name, {}),
+            pending=self.pending,
         )
 
     def read(self, host: Host, path: str) -> bytes:
@@ -187,6 +189,13 @@ def test_all_hosts_switch_together(hosts: Cluster, on: bool) -> None:
     with pytest.raises(PreconditionError, match=r"h2, h3.*--limit"):
         hosts.provision("h1")
     hosts.provision("h2", down="h3")
+    (note,) = hosts.notes
+    assert "h3" in note
+
+
+def test_an_excluded_host_that_has_yet_to_restart_is_named(hosts: Cluster) -> None:
+    hosts.pending = frozenset({"redis"})
+    hosts.provision("h1", "h2")
     (note,) = hosts.notes
     assert "h3" in note
 
