@@ -82,7 +82,6 @@ def _check_connectivity(
     elif missing and not (failed or active or "not_healed" in report.answer):
         reasons = {reason for row in rows.values() for reason in row.values()}
         if reasons - {"", reachability.REDIS_DOWN}:
-            numbers = format_list(map(str, ports), "or")
-            report.say(f"No partition remains. Check whether a firewall blocks TCP port {numbers}.")
+            report.say("No partition remains. Check whether a firewall blocks these links.")
     if report.answer["reachable"]:
         report.say("All hosts can reach each other.")

@@ -62,10 +62,11 @@ class CommandTimedOut(ConnectorError):
     def __init__(self, host: str, command: str, seconds: float) -> None:
         is_script = len(command) > COMMAND_CHARACTERS or any(mark in command for mark in "\n;|&$")
         what = "A command" if is_script else f"`{command}`"
-        super().__init__(
-            f"{host}: {what} timed out after {seconds:g} s and was killed. Check whether the host"
+        self.reason = (
+            f"{what} timed out after {seconds:g} s and was killed. Check whether the host"
             " is overloaded, and try again."
         )
+        super().__init__(f"{host}: {self.reason}")
 
 
 @dataclass(frozen=True)

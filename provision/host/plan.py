@@ -9,7 +9,13 @@ import difflib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from provision.connect.contract import OUTPUT_CHARACTERS, CommandFailed, Connector, ConnectorError
+from provision.connect.contract import (
+    OUTPUT_CHARACTERS,
+    CommandFailed,
+    CommandTimedOut,
+    Connector,
+    ConnectorError,
+)
 from provision.host.actions import Action, Command, NoOp, Step, WriteFile
 from provision.host.gathering.facts import Facts
 from provision.report import Reporter, StepCounts
@@ -92,13 +98,16 @@ class Plan:
             return
         self.reporter.event(self.name, "begin", action.reason)
         if isinstance(action, Command):
-            done = self.connector.run(
-                action.command,
-                stdin=action.stdin,
-                check=False,
-                outside=action.outside,
-                timeout=action.timeout,
-            )
+            try:
+                done = self.connector.run(
+                    action.command,
+                    stdin=action.stdin,
+                    check=False,
+                    outside=action.outside,
+                    timeout=action.timeout,
+                )
+            except CommandTimedOut as error:
+                raise ConnectorError(f"Could not {action.reason}: {error.reason}") from None
             if done.exit_code != 0:
                 output = (done.stderr.strip() or done.stdout.strip())[-OUTPUT_CHARACTERS:]
                 raise ConnectorError(f"Could not {action.reason}: {output or '(no message)'}")

@@ -153,6 +153,27 @@ def test_a_partition_spares_ssh(provisioned: TestCluster) -> None:
     assert heal(provisioned)["reachable"]
 
 
+def test_a_partition_spares_ssh_through_a_peer_over_ipv6(provisioned: TestCluster) -> None:
+    # Given that h2 is reached from h1 over IPv6, through a forwarded port
+    for number in (1, 2):
+        provisioned.connector(f"h{number}").run(f"ip addr add fd00::{number}/64 dev eth0 nodad")
+    original = provisioned.path.read_text()
+
+    def through_h1(document: dict) -> None:
+        host = document["hosts"][1]
+        proxy = host["proxy_command"].replace("-switch ", "-h1 ").replace("%h %p", "fd00::2 22")
+        host.update(port=2222, proxy_command=proxy)
+
+    provisioned.edit(through_h1)
+    try:
+        # If the hosts are cut off, and h1 has to discover h2 again; expect healing to reach h2
+        assert partition(provisioned, isolate="h2", unmeasured=True)["left_open"] == []
+        provisioned.connector("h1").run("ip neighbour flush dev eth0")
+        assert heal(provisioned)["reachable"]
+    finally:
+        provisioned.path.write_text(original)
+
+
 def reached(cluster: TestCluster, host: str, target: str) -> str:
     """ "" when the host can connect there, or why not."""
     python = f"{cluster.folder(host)}/env/bin/python"
