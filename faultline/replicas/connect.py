@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from faultline.wc_client.hosts import HostError, JobHosts
+from provision.connect.contract import CommandFailed
 from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
 from provision.inventory.model import Host, Inventory
@@ -52,8 +53,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
     }
     with JobHosts(inventory) as cluster:
         _check(cluster, target, place)
-        # Ask the host, because the inventory may have changed since it was provisioned.
-        place["tls"] = json.loads(cluster.connector(target).get(f"{folder}/etc/wc.json")).get("tls")
+        place["tls"] = _tls_files(cluster, target, f"{folder}/etc/wc.json")
         job = None
         if listener.is_person:
             from faultline.jobs.state import finding  # noqa: PLC0415 - slow
@@ -72,6 +72,15 @@ def _check(cluster: JobHosts, host: Host, place: Place) -> None:
         command = f"test {test} {shlex.quote(str(path))}"
         if cluster.connector(host).run(command, check=False).exit_code != 0:
             raise HostError(host.name, f"{path} is missing. Run `fab provision`.")
+
+
+def _tls_files(cluster: JobHosts, host: Host, config: str) -> dict[str, str] | None:
+    """Read the TLS paths from the host, whose settings may be older than the inventory's."""
+    try:
+        files: dict[str, str] | None = json.loads(cluster.connector(host).get(config)).get("tls")
+    except (CommandFailed, ValueError):
+        raise HostError(host.name, f"Cannot read {config}. Run `fab provision`.") from None
+    return files
 
 
 def _enter(inventory: Inventory, host: Host) -> str:
