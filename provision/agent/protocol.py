@@ -27,6 +27,7 @@ MESSAGES = {
     "programs.terminate": ("TerminateAll",),
     "disk": ("ManageDisk",),
     "inspection": ("Inspect",),
+    "listeners": ("FindOverloadedPorts",),
     "logout": ("CheckLogout",),
     "probe": ("Probe", "MeasureRoundTrips"),
     "snapshot": ("TakeSnapshots",),

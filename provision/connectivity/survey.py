@@ -13,6 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
 from provision.agent.inspection import Inspect, Inspection
+from provision.agent.listeners import FindOverloadedPorts
 from provision.agent.probe import Probe
 from provision.connect.agent import AgentError
 from provision.connect.hosts import Hosts, split_results
@@ -59,11 +60,15 @@ class Survey:
                 break
             time.sleep(POLL_SECONDS)
         errors = self._probe(links, PATIENT_SECONDS)
+        silent = {link.target for link, error in errors.items() if error == "ETIMEDOUT"}
+        overloaded = self._ask(lambda host: self.cluster.call(host, FindOverloadedPorts()), silent)
         after, blocked = self._inspect(errors), {}
         for link in self._without_faults(errors, after):
             # A REJECT rule looks like a closed port, unless the same process listened throughout.
             listened = _listeners(link, before) & _listeners(link, after)
-            if listened or errors[link] not in ("ECONNREFUSED", "ECONNRESET"):
+            if link.port in overloaded.get(link.target.name, ()):
+                self.untested.add((link.target.name, f"port {link.port} is overloaded"))
+            elif listened or errors[link] not in ("ECONNREFUSED", "ECONNRESET"):
                 blocked[link] = errors[link]
             else:
                 self.untested.add((link.target.name, f"not listening on port {link.port}"))
