@@ -84,6 +84,7 @@ def supervised(
         if unit:
             start = (
                 f"systemctl daemon-reload && systemctl enable --quiet {unit}"
+                " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
                 f" && systemctl restart {unit} && {_wait(folder)}"
             )
         yield Command("start supervisord", f"{start} && {clear}")
