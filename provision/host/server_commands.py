@@ -19,6 +19,8 @@ from provision.system_programs import NOBODY
 START_POLLS = 100
 #: How a server without TLS rejects a TLS setting, in Redis 7.0 and in later versions.
 NO_TLS = "-e 'Bad directive' -e 'Failed finding TLS support'"
+#: An error message that the Raft module contains only if it was built without TLS.
+NO_RAFT_TLS = "'Build RedisRaft with TLS'"
 
 
 def named_server(inventory: Inventory) -> str:
@@ -114,6 +116,12 @@ def problems_script(inventory: Inventory) -> str:
         checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
     if redis.tls:
         checks.append(_tls_problem_script(inventory))
+    if redis.tls and is_raft(inventory):
+        problem = shlex.quote(
+            f"{redis.raft_module} was built without TLS, but [redis] tls is true. Set [redis]"
+            " raft_module to a module that was built with `cmake -DBUILD_TLS=1`."
+        )
+        checks.append(f"grep -qsF {NO_RAFT_TLS} {redis.raft_module} && echo {problem}")
     return "; ".join(checks) or ":"
 
 
@@ -123,8 +131,9 @@ def _tls_problem_script(inventory: Inventory) -> str:
     `--version` does not say, so the script starts the server with a TLS setting. The server has no
     port to listen on, and exits immediately either way.
     """
+    key = "raft_server" if is_raft(inventory) else "server"
     problem = shlex.quote(
-        "was built without TLS, but [redis] tls is true. Set [redis] server to a Redis that was"
+        f"was built without TLS, but [redis] tls is true. Set [redis] {key} to a Redis that was"
         " built with BUILD_TLS=yes, such as Debian's or conda-forge's."
     )
     return (

@@ -61,6 +61,15 @@ def test_what_is_missing_or_unsafe_is_named(inventory: Inventory, tmp_path: Path
     assert server_commands.problems_script(named(inventory, replication="crdt")) == ":"
 
 
+def test_tls_needs_a_module_that_was_built_with_it(inventory: Inventory) -> None:
+    with_tls = replace(inventory, redis=replace(inventory.redis, tls=True))
+    assert "TLS" not in run(server_commands.problems_script(with_tls))[1]
+    # If the module was built without TLS, expect a refusal only when TLS is on
+    Path(inventory.redis.raft_module).write_bytes(b"\0Build RedisRaft with TLS to enable it\0")
+    assert "-DBUILD_TLS=1" in run(server_commands.problems_script(with_tls))[1]
+    assert "TLS" not in run(server_commands.problems_script(inventory))[1]
+
+
 @needs_root
 def test_a_node_that_cannot_start_says_why(inventory: Inventory) -> None:
     # If doctor starts a server with what is no module; expect the server's words, nothing left

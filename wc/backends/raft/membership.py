@@ -19,8 +19,8 @@ class Member:
         if config.host not in names:
             raise ConfigError(f"Host {config.host} does not run a Raft node.")
         self.name, self._first = config.host, names[0]
-        password = config.password("admin")
-        self.cluster = RaftReplica(config.replicas[0].name, config.servers, "admin", password)
+        replica, password = config.replicas[0].name, config.password("admin")
+        self.cluster = RaftReplica(replica, config.servers, "admin", password, config.tls)
         self._own = self.cluster.nodes.client(self.name)
         self._others = [name for name in names if name != self.name]
 

@@ -16,6 +16,7 @@ import redis
 
 from wc.backends.raft.timed_calls import timed
 from wc.backends.redis import keys
+from wc.backends.redis.tls import CertificateError, Connection
 from wc.core.config import ReplicaAddress
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ class NodeClient(redis.Redis):
 class Nodes:
     """Clients for every node in the cluster.
 
-    ``options`` are passed to each redis-py client and must not include the address.
+    ``options`` are passed to each connection and must not include the address.
     """
 
     def __init__(self, nodes: Sequence[ReplicaAddress], options: dict[str, Any]) -> None:
@@ -63,7 +64,8 @@ class Nodes:
         self._ahead: float | None = None
 
     def _client(self, address: Place, options: dict[str, Any]) -> NodeClient:
-        return NodeClient(self.now, host=address[0], port=address[1], **options)
+        pool = redis.ConnectionPool(Connection, host=address[0], port=address[1], **options)
+        return NodeClient(self.now, connection_pool=pool)
 
     @property
     def leader(self) -> NodeClient:
@@ -160,24 +162,27 @@ class Nodes:
         return ids.get(name)
 
     def _why_no_leader(self) -> str:
-        silent = [name for address, name in self._names.items() if not self._answers(address)]
+        errors = {name: self._ping_error(address) for address, name in self._names.items()}
+        silent = [name for name, error in errors.items() if error]
         if not silent:
             return "no leader has been elected, although all nodes are reachable"
         verb = "is" if len(silent) == 1 else "are"
+        cause = next((f". {e}" for e in errors.values() if isinstance(e, CertificateError)), "")
         return (
             f"the cluster has no leader, and {len(silent)} of {len(self._names)} nodes {verb}"
-            f" unreachable ({', '.join(silent)})"
+            f" unreachable ({', '.join(silent)}){cause}"
         )
 
-    def _answers(self, address: Place) -> bool:
+    def _ping_error(self, address: Place) -> Exception | None:
         try:
-            return bool(self._probes[address].ping())
-        except (redis.RedisError, OSError):
-            return False
+            self._probes[address].ping()
+        except (redis.RedisError, OSError) as error:
+            return error
+        return None
 
     def close(self) -> None:
         for client in (*self._clients.values(), *self._probes.values()):
-            client.close()
+            client.connection_pool.disconnect()
 
 
 def _members(info: dict[str, Any]) -> dict[Place, dict[str, Any]]:

@@ -16,7 +16,7 @@ from wc.backends.redis.client import Guard, GuardedPipeline, GuardedRedis
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.work_queue import WorkQueue
-from wc.core.config import ReplicaAddress
+from wc.core.config import ReplicaAddress, TLSFiles
 
 T = TypeVar("T")
 
@@ -103,9 +103,14 @@ class RaftReplica(Replica):
     library = functions.SORTED_SETS
 
     def __init__(
-        self, name: str, nodes: Sequence[ReplicaAddress], user: str, password: str
+        self,
+        name: str,
+        nodes: Sequence[ReplicaAddress],
+        user: str,
+        password: str,
+        tls: TLSFiles | None = None,
     ) -> None:
-        self.nodes = Nodes(nodes, options(user, password, ANSWER_SECONDS))
+        self.nodes = Nodes(nodes, options(user, password, ANSWER_SECONDS) | {"tls": tls})
         super().__init__(name, user, lambda _: self.nodes.leader.connection_pool)
         self.client = RaftRedis(self._guard, self.nodes)
 
