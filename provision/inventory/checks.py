@@ -61,7 +61,7 @@ def check_across(
     if tables["redis"].get("replication") == "wait":
         _check_wait(tables["redis"], hosts, problems)
     if tables["redis"].get("tls"):
-        _check_tls(cluster, tables["redis"], problems)
+        _check_tls(cluster, problems)
     # In wait mode, the quorum counts the servers that make up the single replica.
     on_each_host = tables["redis"].get("replication") in (None, "crdt", "wait")
     replicas = len(hosts) if on_each_host else 1
@@ -149,16 +149,11 @@ def _check_wait(redis: dict[str, Any], hosts: list[dict[str, Any]], problems: li
         )
 
 
-def _check_tls(cluster: dict[str, Any], redis: dict[str, Any], problems: list[str]) -> None:
+def _check_tls(cluster: dict[str, Any], problems: list[str]) -> None:
     if cluster.get("counting") is False:
         problems.append(
             "[redis] tls = true would encrypt nothing, because [cluster] counting = false runs only"
             " your programs. Remove the setting, and configure TLS in the programs themselves."
-        )
-    elif redis.get("replication") == "raft":
-        problems.append(
-            '[redis] tls = true is not supported with replication = "raft". Remove the setting, or'
-            ' choose "crdt", "single" or "wait".'
         )
 
 

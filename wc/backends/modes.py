@@ -24,7 +24,7 @@ def _servers(config: Config, user: str) -> list[Replica]:
 
 def _raft(config: Config, user: str) -> list[Replica]:
     name = config.replicas[0].name
-    return [RaftReplica(name, config.servers, user, config.password(user))]
+    return [RaftReplica(name, config.servers, user, config.password(user), config.tls)]
 
 
 _MODES: dict[str, Callable[[Config, str], list[Replica]]] = {

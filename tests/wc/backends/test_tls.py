@@ -109,3 +109,11 @@ def test_waiting_for_redis_leaves_no_probes_behind(cluster: Cluster) -> None:
         redis_admin.load(config.load(node.config_path), 0.3)
     # Expect no leftover threads, whose handshakes would overwhelm a server that has just started
     eventually(lambda: set(threading.enumerate()) <= before, "the probes end")
+
+
+def test_the_raft_client_uses_tls(cluster: Cluster) -> None:
+    # Given one server that stands in for the leader, expect a connection
+    restart_with_tls(cluster)
+    servers = json.loads(cluster.nodes[0].config_path.read_text())["replicas"]
+    with connect(cluster, replication="raft", servers=servers) as replica:
+        assert replica.client.ping()

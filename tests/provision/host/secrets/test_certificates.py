@@ -200,11 +200,8 @@ def test_an_excluded_host_that_has_yet_to_restart_is_named(hosts: Cluster) -> No
     assert "h3" in note
 
 
-@pytest.mark.parametrize(
-    ("cluster", "redis"), [("counting = false", ""), ("", 'replication = "raft"')]
-)
-def test_settings_that_rule_out_tls(tmp_path: Path, cluster: str, redis: str) -> None:
+def test_tls_is_refused_without_redis(tmp_path: Path) -> None:
     path = tmp_path / "inventory.toml"
-    path.write_text(f'[cluster]\nname = "lab"\n{cluster}\n[redis]\ntls = true\n{redis}\n')
-    with pytest.raises(InventoryError, match=f"tls = true .*{cluster or redis}"):
+    path.write_text('[cluster]\nname = "lab"\ncounting = false\n[redis]\ntls = true\n')
+    with pytest.raises(InventoryError, match=r"tls = true .*counting = false"):
         load(path)
