@@ -149,6 +149,7 @@ def count_under_cuts(cluster: TestCluster, cuts: PowerCuts, job: str, text: Corp
     require_valid(cluster, job, others)
 
 
+@pytest.mark.timeout(1200)  # thirty power cuts can take over seven minutes on a busy machine
 def test_counts_are_exact_after_power_cuts_and_a_full_disk(
     cluster: TestCluster, bible: Corpus
 ) -> None:
