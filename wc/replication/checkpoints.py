@@ -29,7 +29,8 @@ KEPT, SHOWN = 360, 20
 #: How far file timestamps can lag behind the system clock, in seconds.
 TICK_SECONDS = 0.02
 #: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
-WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (.+)$", re.MULTILINE)
+#: Failed TLS handshakes are skipped, because they have nothing to do with saving.
+WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (?!Error accepting a client)(.+)$", re.MULTILINE)
 
 
 class Checkpoint(msgspec.Struct, frozen=True):

@@ -180,3 +180,12 @@ def test_the_latest_are_kept_and_the_last_good_one(
         times += [checkpoints.take(server, config(node)).at for _ in range(3)]
     server.close()
     assert [found["at"] for found in history(node)] == [times[2], times[5]]
+
+
+def test_a_failed_handshake_is_not_the_reason_for_a_failed_checkpoint() -> None:
+    # Given two warnings in the log, expect only the one about saving to be a candidate
+    log = (
+        "364:M 28 Dec 2026 09:20:20.442 # Error accepting a client connection: unexpected eof\n"
+        "364:M 28 Dec 2026 09:20:21.001 # Background saving error\n"
+    )
+    assert checkpoints.WARNING.findall(log) == [("M", "Background saving error")]

@@ -44,8 +44,8 @@ class Connection(redis.Connection):
         except TimeoutError:
             # A plaintext Redis treats the handshake as an unfinished command, and keeps waiting.
             raise redis.TimeoutError(
-                f"The TLS handshake with {server} timed out. If that server does not use TLS yet,"
-                " run `fab provision`."
+                f"The TLS handshake with {server} timed out. The server may be overloaded. If it"
+                " does not use TLS yet, run `fab provision`."
             ) from None
 
     def on_connect_check_health(self, check_health: bool = True) -> None:
