@@ -198,7 +198,13 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
             " compacted. There is no way to tell which counts are correct, so restart the job with"
             f" `fab start-job --replace --name {base['job']} {format_inputs(base['input'])}`."
         )
-    if answer["converged"]:
+    latest = answer.get("after", {}).values()
+    if answer["converged"] and any(len({s["digest"] for s in job.values()}) > 1 for job in latest):
+        lines.append(
+            "All replicas were identical in the final comparison. The table was read at a different"
+            " moment, while their counts were changing."
+        )
+    elif answer["converged"]:
         lines.append("All replicas are identical.")
     elif not answer["unreachable"]:  # otherwise we cannot tell
         lines.append("The replicas are incomplete." if uncounted else "The replicas differ.")
