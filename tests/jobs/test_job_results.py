@@ -103,6 +103,11 @@ def test_a_line_names_who_does_not_answer() -> None:
     assert progress_bar.line(progress).endswith("h1 is unreachable: timed out")
 
 
+def test_an_error_with_several_lines_is_shown_on_one() -> None:
+    progress = Progress({"h1": update("unreachable", error="no banner\nconnection closed")})
+    assert progress_bar.line(progress).endswith("no banner; connection closed")
+
+
 def outcome(**changes: Any) -> dict[str, Any]:
     stats = {"takeovers": 0, "duplicates": 0, "failures": 0}
     return {

@@ -35,7 +35,8 @@ def line(progress: Progress) -> str:
     else:
         parts += [f"{host} is unreachable: {reason}" for host, reason in progress.errors.items()]
         parts += [f"{subject}: {reason}" for subject, reason in progress.wait_reasons.items()]
-    return with_program_name(", ".join(part.removesuffix(".") for part in parts))
+    text = ", ".join(part.removesuffix(".") for part in parts)
+    return with_program_name("; ".join(text.splitlines()))  # SSH errors can span several lines
 
 
 def repair_notice(progress: Progress) -> str:
