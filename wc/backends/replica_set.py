@@ -19,7 +19,7 @@ from wc.backends.error_counts import ErrorFile
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
 from wc.core.config import Config
-from wc.core.flow import pacing
+from wc.core.flow import host_speed, pacing
 
 T = TypeVar("T")
 
@@ -91,7 +91,8 @@ class ReplicaSet:
             return {} if answer is None else {replicas[0].name: answer[0]}
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
         longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
-        for late in _wait_with_grace(calls, GRACE_SECONDS + self._grace_trips * longest):
+        grace = host_speed.scaled(GRACE_SECONDS) + self._grace_trips * longest
+        for late in _wait_with_grace(calls, grace):
             calls.pop(late).mark_slow()
         answers = {replica.name: future.result() for future, replica in calls.items()}
         return {name: answer[0] for name, answer in answers.items() if answer is not None}

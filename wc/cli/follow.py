@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from wc.core.config import Config
-from wc.core.flow import pacing
+from wc.core.flow import host_speed, pacing
 from wc.jobs import tombstones
 from wc.jobs.folder import JobFolder
 
@@ -61,6 +61,6 @@ def watch(config: Config, job: str) -> Iterator[dict[str, Any]]:
             progress["troubles"] = progress.get("troubles", {}) | full
         yield progress
         for _ in range(round(POLL_SECONDS / END_SECONDS)):
-            time.sleep(END_SECONDS)
+            time.sleep(host_speed.scaled(END_SECONDS))
             if folder.ended_mtime_ns():
                 break

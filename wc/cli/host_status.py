@@ -14,6 +14,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.cli.follow import FRESH_SECONDS
 from wc.core import bitmap, repairs
 from wc.core.config import Config
+from wc.core.flow import pacing
 from wc.core.records import HostState, JobFacts
 from wc.counts import kernel
 from wc.crdt.status import JobStatus
@@ -108,7 +109,8 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
         extent = outcome["published"]  # recorded when the job finished
     else:
         extent = found._asdict() if (found := store.extent()) else None
-    troubles = {} if time.time() - written > FRESH_SECONDS else progress.get("troubles", {})
+    is_fresh = time.time() - written <= pacing.interval(FRESH_SECONDS, len(config.replicas))
+    troubles = progress.get("troubles", {}) if is_fresh else {}
     return {
         "name": spec.name,
         "created": spec.created,

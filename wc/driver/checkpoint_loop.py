@@ -16,7 +16,7 @@ from wc.backends.api import Unavailable
 from wc.backends.modes import own_server
 from wc.backends.redis import background_save
 from wc.core.config import Config
-from wc.core.flow import pacing
+from wc.core.flow import host_speed, pacing
 from wc.replication import checkpoints
 
 log = logging.getLogger(__name__)
@@ -78,4 +78,5 @@ class CheckpointLoop(threading.Thread):
         if checkpoint.error:
             log.warning("checkpoint failed: %s", checkpoint.error)
         elif memory >= MEASURED_BYTES:
-            self._byte_seconds = checkpoint.milliseconds / 1000 / memory
+            # Factor out the speed of this host, because pacing.interval accounts for it.
+            self._byte_seconds = checkpoint.milliseconds / 1000 / memory / host_speed.slowdown()

@@ -23,7 +23,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
 from wc.core.config import Config
 from wc.core.files import atomic_file
-from wc.core.flow import pacing
+from wc.core.flow import host_speed, pacing
 from wc.core.messages import plural
 from wc.counts.delta import DeltaError
 from wc.crdt.status import JobStatus
@@ -134,7 +134,7 @@ class JobRun:
             polled = time.monotonic() - begun - self._work_seconds
             # Time spent on summing or compacting already gave the other drivers a turn to poll.
             pause = pacing.pause(polled, len(self.spec.origins)) - self._work_seconds
-            time.sleep(max(self._interval.seconds, pause))
+            time.sleep(max(host_speed.scaled(self._interval.seconds), pause))
 
     def _turn(self) -> bool:
         """Run one iteration of the loop. Return True if the job has finished on this host."""

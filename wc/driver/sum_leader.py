@@ -22,6 +22,7 @@ from typing import NamedTuple
 from wc.backends.api import Rejected, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
+from wc.core.flow import host_speed
 from wc.counts import kernel
 from wc.counts.kernel import DeltaError, Tally
 from wc.driver.poll_interval import SHORTEST, StallTimer
@@ -57,7 +58,7 @@ class SumLeadership:
         self._own = own
         self._job = job
         self._ranked = sorted(origins, key=lambda origin: _rank(job, origin))
-        self._leader_stall = StallTimer(SUM_TIMEOUT)
+        self._leader_stall = StallTimer(host_speed.scaled(SUM_TIMEOUT))
 
     def is_leader(self) -> bool:
         """Return True if this host ranks highest among the job's reachable hosts."""
@@ -155,7 +156,7 @@ class SumLeadership:
         """Like ``take``, but keep trying briefly, because the user is waiting for the result."""
         deadline = time.monotonic() + WAIT_SECONDS
         while (total := self.take(state)) is None and time.monotonic() < deadline:
-            time.sleep(SHORTEST)
+            time.sleep(host_speed.scaled(SHORTEST))
         return total
 
     def is_late(self, state: str) -> bool:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from wc.backends.api import Unavailable
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.core.flow import host_speed
 from wc.core.records import Side
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
@@ -32,7 +33,7 @@ def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
     Commits reach the replicas at slightly different times. If the job is running and the replicas
     differ, this waits briefly for them to agree.
     """
-    deadline = time.monotonic() + QUIET_SECONDS
+    deadline = time.monotonic() + host_speed.scaled(QUIET_SECONDS)
     while True:
         found = replicas.ask_all(lambda replica: replica.job(spec.name).status(spec.origins))
         is_equal = len({status.digest for status in found.values()}) <= 1
@@ -57,7 +58,7 @@ class SideBySide:
         Retry briefly if a commit arrives during the read, or if ``until_equal`` is set and the
         replicas differ.
         """
-        deadline, statuses = time.monotonic() + QUIET_SECONDS, self._statuses()
+        deadline, statuses = time.monotonic() + host_speed.scaled(QUIET_SECONDS), self._statuses()
         while True:
             counts = {name: self._count(name, status) for name, status in statuses.items()}
             digests = {name: status.digest for name, status in statuses.items()}

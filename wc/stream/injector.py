@@ -22,6 +22,7 @@ from wc.backends.api import DueSplit, Unavailable
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
+from wc.core.flow import host_speed
 from wc.core.messages import plural
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.stream import Stream
@@ -280,5 +281,5 @@ class Injector(threading.Thread):
 
     def _wait(self, seconds: float, reason: str) -> None:
         begun, self.blocked_reason = time.monotonic(), reason
-        self._stop_event.wait(seconds)
+        self._stop_event.wait(host_speed.scaled(seconds))
         self.waited += time.monotonic() - begun

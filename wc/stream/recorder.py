@@ -74,7 +74,8 @@ class Recorder(threading.Thread):
         due = time.monotonic()
         while not self._ended.wait(max(0.0, due - time.monotonic())):
             self.record()
-            due += SECONDS
+            # Skip missed samples. Catching up would only add to the load that delayed them.
+            due += SECONDS * (1 + max(0.0, time.monotonic() - due) // SECONDS)
 
     def end(self) -> None:
         self._ended.set()

@@ -15,7 +15,7 @@ from wc.backends.api import Unavailable
 from wc.backends.replica_set import ReplicaSet
 from wc.core import worker_files
 from wc.core.config import Config
-from wc.core.flow import pacing
+from wc.core.flow import host_speed, pacing
 from wc.jobs.spec import JobSpec
 from wc.worker.crash_points import CrashPoints
 from wc.worker.open_jobs import OpenJobs
@@ -61,7 +61,8 @@ class Worker:
             if any(progress):
                 continue
             workers = self._per_host * len(self._replicas.all)
-            pause = max(POLL_SECONDS, pacing.pause(time.monotonic() - begun, workers))
+            took = time.monotonic() - begun
+            pause = max(host_speed.scaled(POLL_SECONDS), pacing.pause(took, workers))
             self._stepper.wait()
             if job is not None and (not jobs or self._settled(jobs[0])):
                 break

@@ -27,6 +27,7 @@ from wc.backends.redis.work_queue import WorkQueue
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
 from wc.core.config import Config
+from wc.core.flow import host_speed
 from wc.core.flow.background_call import BackgroundCall
 from wc.core.work_log import Work, WorkLog
 from wc.counts.compressed import compress
@@ -163,7 +164,7 @@ class Stepper:
         if spec.stream and homes and time.monotonic() < self._search_at:
             yield homes[0][0], lambda q: q.claim(self._name, spec.batch, homes[0][1])
             return
-        self._search_at = time.monotonic() + SEARCH_SECONDS
+        self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
         for number, (replica, queues) in enumerate(homes):
             # Ping first, because a claim that hangs on a partitioned link would delay local files.
             if number == 1 and spec.stream:

@@ -16,6 +16,7 @@ from faultline.jobs.state.job_state import JobState, ask, job_state, merge_wait_
 from faultline.wc_client.hosts import Answer, HostError, JobHosts
 from provision.inventory.model import Host
 from provision.reporting.exit_codes import CommandError
+from wc.core.flow import pacing
 
 if TYPE_CHECKING:  # slow to import, and `status` does not need it
     from wc.jobs.spec import JobSpec
@@ -158,7 +159,7 @@ def follow(
     figures, changed = progress.figures, started
 
     def ask_state() -> None:
-        while not stop.wait(STATE_SECONDS):
+        for _ in pacing.ticks(STATE_SECONDS, stop):
             if time.monotonic() - changed >= STATE_SECONDS:
                 progress.state = job_state(spec.name, ask(cluster, spec.name))
 

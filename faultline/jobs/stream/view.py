@@ -18,6 +18,7 @@ from faultline.wc_client.hosts import JobHosts
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
 from provision.reporting.formats import format_size, plural
+from wc.core.flow import pacing
 from wc.jobs.spec import JobSpec
 
 #: The intervals between checks for active faults and between progress lines, in seconds.
@@ -154,7 +155,7 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
     from rich.text import Text  # noqa: PLC0415
 
     def update_faults() -> None:
-        while not stop.wait(FAULTS_SECONDS):
+        for _ in pacing.ticks(FAULTS_SECONDS, stop):
             by_host, _ = split_results(cluster.each(lambda host: cluster.call(host, ListFaults())))
             view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
 

@@ -17,6 +17,7 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.work_queue import WorkQueue
 from wc.core.config import ReplicaAddress, TLSFiles
+from wc.core.flow import host_speed
 
 T = TypeVar("T")
 
@@ -82,7 +83,7 @@ class RaftJobRegistry(JobRegistry):
             count: bytes = self._redis.get(keys.WAKE) or b"0"
             if count != since or time.monotonic() > deadline:
                 return count
-            time.sleep(POLL_SECONDS)
+            time.sleep(host_speed.scaled(POLL_SECONDS))
 
 
 class RaftWorkQueue(WorkQueue):

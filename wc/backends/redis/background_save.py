@@ -11,6 +11,8 @@ from typing import Any, NamedTuple
 
 import redis
 
+from wc.core.flow import host_speed
+
 POLL_SECONDS = 0.02
 
 
@@ -46,11 +48,11 @@ def save(client: redis.Redis) -> BackgroundSave:
     while (before := _persistence(client))["rdb_bgsave_in_progress"] or before[
         "aof_rewrite_in_progress"
     ]:
-        time.sleep(POLL_SECONDS)
+        time.sleep(host_speed.scaled(POLL_SECONDS))
     at = time.time()
     client.bgsave(schedule=False)
     while (after := _persistence(client))["rdb_bgsave_in_progress"]:
-        time.sleep(POLL_SECONDS)
+        time.sleep(host_speed.scaled(POLL_SECONDS))
     # Redis also reports "ok" after being killed and restarted, so check the run_id too.
     saved = after["run_id"] == before["run_id"] and after["rdb_last_bgsave_status"] == "ok"
     return BackgroundSave(at, time.time() - at, after["latest_fork_usec"] / 1e6, saved)

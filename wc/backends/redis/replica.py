@@ -38,6 +38,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.redis.tls import Connection
 from wc.backends.redis.work_queue import WorkQueue
 from wc.core.config import ReplicaAddress, TLSFiles
+from wc.core.flow import host_speed
 from wc.crdt import status
 from wc.crdt.status import JobStatus
 from wc.jobs.spec import JobSpec
@@ -66,7 +67,10 @@ _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|
 
 
 def options(user: str, password: str, seconds: float) -> dict[str, Any]:
-    """Return connection options that disable retries and time out after ``seconds``."""
+    """Return connection options that disable retries and time out after ``seconds``.
+
+    The timeout is longer on very slow hosts.
+    """
     return {
         "username": user,
         "password": password,
@@ -74,7 +78,7 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
         # Looking up and sending redis-py's version would dominate connection time.
         "driver_info": None,
         "socket_connect_timeout": CONNECT_SECONDS,
-        "socket_timeout": seconds,
+        "socket_timeout": host_speed.scaled(seconds),
         "socket_keepalive": True,
         "retry": Retry(NoBackoff(), 0),
     }
@@ -96,7 +100,7 @@ def server(
         connection_options = options(user, password, seconds)
         # Stop the kernel from retransmitting a timed-out call and delivering it minutes later.
         connection_options["socket_keepalive_options"] = {
-            socket.TCP_USER_TIMEOUT: round(1000 * seconds),
+            socket.TCP_USER_TIMEOUT: round(1000 * connection_options["socket_timeout"]),
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
         }
         connection_options |= {"connection_class": Connection, "tls": tls}

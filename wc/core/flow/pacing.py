@@ -6,15 +6,23 @@ Processes also back off when responses are slow, to avoid making an overload wor
 
 from __future__ import annotations
 
+import threading
+import time
+from collections.abc import Iterator
+
+from wc.core.flow import host_speed
+
 #: Intervals are scaled up only in clusters with more replicas than this.
 FEW_REPLICAS = 3
 #: Upper limits on a pause: per polling process, and overall.
 SECONDS_EACH, LONGEST_SECONDS = 0.075, 2.0
+#: ``ticks`` waits BACKOFF_FACTOR times as long as the last poll took, up to MAX_BACKOFF_SECONDS.
+BACKOFF_FACTOR, MAX_BACKOFF_SECONDS = 9, 30.0
 
 
 def interval(seconds: float, replicas: int) -> float:
-    """Scale a poll interval to the number of replicas."""
-    return seconds * max(1.0, replicas / FEW_REPLICAS)
+    """Scale a poll interval to the number of replicas and the speed of this host."""
+    return host_speed.scaled(seconds) * max(1.0, replicas / FEW_REPLICAS)
 
 
 def pause(took: float, processes: int) -> float:
@@ -23,4 +31,13 @@ def pause(took: float, processes: int) -> float:
     ``processes`` is the number of processes that poll. The delay is chosen so that, on average,
     only one of them is polling at a time.
     """
-    return min(took * processes, SECONDS_EACH * processes, LONGEST_SECONDS)
+    return min(took * processes, host_speed.scaled(SECONDS_EACH) * processes, LONGEST_SECONDS)
+
+
+def ticks(seconds: float, stop: threading.Event) -> Iterator[None]:
+    """Yield every ``seconds`` until ``stop`` is set, or less often if the loop's body is slow."""
+    wait = seconds
+    while not stop.wait(wait):
+        started = time.monotonic()
+        yield
+        wait = max(seconds, min(BACKOFF_FACTOR * (time.monotonic() - started), MAX_BACKOFF_SECONDS))

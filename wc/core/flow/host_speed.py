@@ -1,0 +1,40 @@
+"""Lengthen poll intervals and timeouts on very slow hosts, such as emulated VMs.
+
+The intervals in this package suit ordinary hardware, where polling takes a few percent of a core.
+On a host that is 20 times slower, the same polling leaves no CPU time for the workers. Calls then
+time out, and reconnecting adds to the load.
+
+Speed is measured in CPU time, so a CPU limit or a busy host does not change the intervals.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import cache
+from itertools import repeat
+
+#: A host is slow if CALLS calls to a built-in function take longer than SLOW_SECONDS, which is
+#: about three times as long as on a typical server.
+CALLS, SLOW_SECONDS = 10_000, 0.0008
+#: How many measurements must agree that a host is slow.
+SAMPLES = 9
+#: The largest factor. It keeps Redis timeouts well below the controller's command timeout.
+MAX_SLOWDOWN = 8.0
+
+
+@cache
+def slowdown() -> float:
+    """Return the factor by which to lengthen intervals. It is exactly 1 on ordinary hardware."""
+    factors = []
+    for _ in range(SAMPLES):
+        started = time.thread_time()
+        sum(map(len, repeat("", CALLS)))  # runs in C, so that debuggers and coverage have no effect
+        factors.append((time.thread_time() - started) / SLOW_SECONDS)
+        if factors[-1] <= 1:
+            return 1.0
+    return min(sorted(factors)[SAMPLES // 2], MAX_SLOWDOWN)
+
+
+def scaled(seconds: float) -> float:
+    """Adjust a poll interval or timeout for the speed of this host."""
+    return seconds * slowdown()
