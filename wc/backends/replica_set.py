@@ -44,6 +44,19 @@ class ReplicaSet:
         self._ended = threading.Event()
         self._grace_trips = 0 if user == "worker" else GRACE_ROUND_TRIPS
 
+    @classmethod
+    def for_command(cls, config: Config) -> ReplicaSet:
+        """Open the replicas for a short-lived command, and measure their round-trip times.
+
+        Connecting takes several round trips, especially with TLS. Without the measurement, a
+        distant replica would miss the first grace period and be reported as unreachable.
+        """
+        replicas = cls(config, "driver")
+        if len(replicas.all) > 1:
+            for _ in range(2):  # the first sample includes the time to connect
+                replicas._check_all()
+        return replicas
+
     def watch(self, process: str) -> None:
         """Start a background thread that checks the replicas and saves their error counts.
 
@@ -57,11 +70,14 @@ class ReplicaSet:
 
     def _watch(self, errors: ErrorFile) -> None:
         while not self._ended.wait(pacing.interval(WATCH_SECONDS, len(self.all))):
-            # Check in parallel so that an isolated host does not wait for each timeout in turn.
             with suppress(RuntimeError):  # the pool has just been closed
-                wait([self._pool.submit(replica.check) for replica in self.all])
+                self._check_all()
             counts = {replica.name: replica.errors.kinds() for replica in self.all}
             errors.write({name: kinds for name, kinds in counts.items() if kinds})
+
+    def _check_all(self) -> None:
+        # Check in parallel so that an isolated host does not wait for each timeout in turn.
+        wait([self._pool.submit(replica.check) for replica in self.all])
 
     def ping(self) -> None:
         """Ping all replicas to detect unresponsive ones without waiting for a full timeout."""

@@ -107,7 +107,7 @@ def _job(cfg: Config, options: argparse.Namespace) -> Answer:
 def _retry_dead(cfg: Config, options: argparse.Namespace) -> Answer:
     """Reset this host's failed splits so that the driver enqueues them again."""
     spec = _spec(cfg, _own_replica(cfg), options.job)
-    replicas = ReplicaSet(cfg, "driver")
+    replicas = ReplicaSet.for_command(cfg)
     statuses = replicas.ask_all(lambda replica: replica.job(spec.name).status([cfg.host]))
     attempts = (status.attempts.get(cfg.host, 0) for status in statuses.values())
     attempt = 1 + max(attempts, default=0)
@@ -130,7 +130,7 @@ def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
 
     The request is read from standard input, and maps host names to lists of split numbers.
     """
-    replicas, archive = ReplicaSet(cfg, "driver"), Archive(cfg.jobs / options.job)
+    replicas, archive = ReplicaSet.for_command(cfg), Archive(cfg.jobs / options.job)
     lacks = {
         origin: unretractable_splits(replicas, options.job, origin, seqs, archive)
         for origin, seqs in json.load(sys.stdin).items()
@@ -140,7 +140,7 @@ def _lacking(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _repair(cfg: Config, options: argparse.Namespace) -> Answer:
-    replicas = ReplicaSet(cfg, "driver")
+    replicas = ReplicaSet.for_command(cfg)
     return repair_jobs(
         replicas,
         options.job,
@@ -156,7 +156,7 @@ def _export(cfg: Config, options: argparse.Namespace) -> Answer:
 
 
 def _import(cfg: Config, options: argparse.Namespace) -> Answer:
-    replicas, targets = ReplicaSet(cfg, "driver"), options.target or [_own_replica(cfg).name]
+    replicas, targets = ReplicaSet.for_command(cfg), options.target or [_own_replica(cfg).name]
     return merge_file(replicas, targets, Path(options.file), options.job, cfg.jobs)
 
 
@@ -165,7 +165,7 @@ def _top(cfg: Config, options: argparse.Namespace) -> Answer | Iterator[Answer]:
     spec = _spec(cfg, replica, options.job)
     answer: dict[str, object] = {"host": replica.name}
     if options.repair:
-        replicas = ReplicaSet(cfg, "driver")
+        replicas = ReplicaSet.for_command(cfg)
         answer["repair"] = repair_jobs(replicas, spec.name, jobs=cfg.jobs)
         replicas.close()
     if options.groups:

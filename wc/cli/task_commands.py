@@ -62,7 +62,7 @@ def _make_folder(request: TaskRequest) -> Answer:
 
 def _end(cfg: Config, _: argparse.Namespace) -> Answer:
     request = read_request()
-    tasks, replicas = request.tasks, ReplicaSet(cfg, "driver")
+    tasks, replicas = request.tasks, ReplicaSet.for_command(cfg)
     job, counted = job_of(tasks, {}), Counters()
     for name in (tasks.maps, request.job):
         counted.update(_counters(replicas, name))
@@ -86,7 +86,7 @@ def _clear(_: Config, __: argparse.Namespace) -> Answer:
 
 def _expect(cfg: Config, options: argparse.Namespace) -> Iterator[Answer]:
     """Rerun all tasks serially, yielding progress updates and then the output digests."""
-    replicas = ReplicaSet(cfg, "driver")
+    replicas = ReplicaSet.for_command(cfg)
     tasks = find_spec(options.job, replicas)[1].tasks
     if tasks is None or tasks.kind == "map":
         raise LookupError(f"Job {options.job} has no reduce tasks.")

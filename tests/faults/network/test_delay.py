@@ -147,3 +147,9 @@ def test_ctrl_c_during_the_measurement_says_how_to_heal(cluster: TestCluster) ->
     heal(cluster)
     assert process.returncode == 130
     assert f"fab heal --only {fault}" in said
+
+
+def test_read_repair_does_not_mistake_a_delay_for_a_partition(cluster: TestCluster) -> None:
+    partition(cluster, isolate="h2", delay="150ms")
+    assert cluster.json("read-repair")["sides"] == [["h1", "h2", "h3"]]
+    heal(cluster)
