@@ -19,9 +19,9 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.tasks.command import Error
 from provision import own_namespaces, system_programs
 from provision.connect import placement
-from provision.reporting.exit_codes import UsageError
+from provision.reporting.exit_codes import UsageError, handle_hangup
 
-ENDING = (signal.SIGINT, signal.SIGTERM)
+ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
@@ -59,6 +59,7 @@ class OwnCluster:
 def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
     """Provision a temporary cluster and destroy it on exit. Raises Error if provisioning fails."""
     enter_place_of_hosts()
+    handle_hangup()  # the hosts would survive a logout
     folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
     own = OwnCluster(folder / "inventory.toml")
     try:
@@ -73,7 +74,7 @@ def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
 
 
 def destroy(inventory: Path, name: str) -> bool:
-    """Destroy the cluster, ignoring SIGINT and SIGTERM until it is gone. Return True on success."""
+    """Destroy the cluster, ignoring interruptions until it is gone. Return True on success."""
     handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
     try:
         CoreCluster(inventory).destroy(yes=True)

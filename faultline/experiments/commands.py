@@ -22,7 +22,7 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, all_experiments
 from faultline.experiments.running import answers, as_dict, run, stored
 from faultline.experiments.theory import explanation
-from provision.reporting.exit_codes import CommandError, UsageError
+from provision.reporting.exit_codes import CommandError, UsageError, handle_hangup
 from provision.reporting.formats import sentence
 from provision.reporting.result import Listener, reasons
 from provision.reporting.result import Result as Outcome
@@ -141,6 +141,7 @@ def _run(
     if is_linux():
         mark_this_process()
     enter_place_of_hosts()
+    handle_hangup()  # the hosts would survive a logout
     folder.mkdir(parents=True, exist_ok=True)
     results, failed = [], {}
     with _lab(quick=quick) as lab, listener.activity() as show:

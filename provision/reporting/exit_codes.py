@@ -108,6 +108,13 @@ def handle_interruptions() -> None:
         sys.unraisablehook = _interrupt.raise_again
 
 
+def handle_hangup() -> None:
+    """Treat a logout or a closed terminal like Ctrl-C, unless the command runs under `nohup`."""
+    is_main = threading.current_thread() is threading.main_thread()
+    if is_main and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+        signal.signal(signal.SIGHUP, _interrupt)
+
+
 @contextmanager
 def expected() -> Iterator[None]:
     """Convert any exception raised in the block to a CommandError.

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from cgroups import dispositions
 from faultline.chaos.cuts import report
 from faultline.chaos.cuts.report import EXACT, INEXACT, UNKNOWN, Coverage, Trial
 from provision.reporting.printer import code_of
@@ -28,6 +30,7 @@ def start(*arguments: str) -> subprocess.Popen[str]:
         stderr=subprocess.PIPE,
         text=True,
         start_new_session=True,
+        preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - the tests may run under nohup
     )
 
 
@@ -56,14 +59,15 @@ def test_a_set_is_tried(tmp_path: Path, links: str) -> None:
 
 
 @pytest.mark.cluster
-def test_interrupted_it_leaves_nothing() -> None:
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_interrupted_it_leaves_nothing(number: int) -> None:
     # Given a run that has begun to make its cluster
     require_root()
     name = unique_name()
     process = start("--only", "1", "--name", name)
     poll(lambda: left(name))
     # If it is interrupted
-    process.terminate()
+    process.send_signal(number)
     _, err = process.communicate(timeout=SECONDS)
     # Expect it to say so, and to destroy what there was
     assert process.returncode == 130, err
