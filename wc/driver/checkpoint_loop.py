@@ -38,7 +38,8 @@ class CheckpointLoop(threading.Thread):
     """Takes a checkpoint once Redis has had unsaved changes for ``checkpoint_seconds``.
 
     The checkpoint is postponed while the driver is publishing counts. If ``checkpoint_by_cost`` is
-    set, checkpoints are also spaced out so that they take up at most TIME_FRACTION of the time.
+    set, checkpoints are also spaced out so that they take up at most TIME_FRACTION of the time,
+    and very slow hosts wait longer than ``checkpoint_seconds``.
     """
 
     def __init__(
@@ -53,6 +54,8 @@ class CheckpointLoop(threading.Thread):
 
     def run(self) -> None:
         seconds = self._config.checkpoint_seconds
+        if self._config.checkpoint_by_cost:
+            seconds = host_speed.scaled(seconds)
         changed: float | None = None  # when the first unsaved change was noticed
         while not self._stop_event.wait(seconds / POLLS_PER_INTERVAL):
             now = time.monotonic()

@@ -160,8 +160,10 @@ def follow(
 
     def ask_state() -> None:
         for _ in pacing.ticks(STATE_SECONDS, stop):
-            if time.monotonic() - changed >= STATE_SECONDS:
-                progress.state = job_state(spec.name, ask(cluster, spec.name))
+            if time.monotonic() - (stalled_since := changed) >= STATE_SECONDS:
+                state = job_state(spec.name, ask(cluster, spec.name))
+                if changed == stalled_since:  # otherwise, the state is already out of date
+                    progress.state = state
 
     def follow_origin(origin: str) -> None:
         _follow_origin(cluster, hosts[origin], spec.name, progress, stop)

@@ -17,7 +17,7 @@ FEW_REPLICAS = 3
 #: Upper limits on a pause: per polling process, and overall.
 SECONDS_EACH, LONGEST_SECONDS = 0.075, 2.0
 #: ``ticks`` waits BACKOFF_FACTOR times as long as the last poll took, up to MAX_BACKOFF_SECONDS.
-BACKOFF_FACTOR, MAX_BACKOFF_SECONDS = 9, 30.0
+BACKOFF_FACTOR, MAX_BACKOFF_SECONDS = 9, 60.0
 
 
 def interval(seconds: float, replicas: int) -> float:

@@ -43,4 +43,4 @@ def test_ticks_back_off_only_while_polls_are_slow(monkeypatch):
             return len(waits) == 5
 
     assert len(list(pacing.ticks(3, Stop()))) == 4
-    assert waits == [3, 3, 18, 30, 3]
+    assert waits == [3, 3, 18, 60, 3]
