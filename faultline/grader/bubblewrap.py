@@ -58,13 +58,15 @@ def run(
     command = _bwrap_command(submission, data, task, environment)
     command += [sys.executable, "-m", "faultline.grader.sandbox"]
     command += [environment.python, environment.server]
+    if dispositions.reset_in_child():
+        # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
+        command = ["env", "--default-signal", *command]
     try:
         done = subprocess.run(
             command,
             input=json.dumps(vars(task)),
             umask=0o022,  # the submission must be able to read the sandbox's files
             process_group=0,  # otherwise Ctrl-C could kill bwrap and orphan a starting sandbox
-            preexec_fn=dispositions.reset_in_child(),
             capture_output=True,
             text=True,
             timeout=seconds,

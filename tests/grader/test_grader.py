@@ -6,6 +6,7 @@ import codecs
 import csv
 import io
 import json
+import os
 import re
 import signal
 import subprocess
@@ -21,7 +22,7 @@ from faultline.grader.environment import prepare
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.records import Store
 from faultline.grader.grades.settings import Settings
-from faultline.grader.grading import Data
+from faultline.grader.grading import Data, grade
 from faultline.grader.intake.submissions import Submission
 from provision.reporting.exit_codes import UsageError
 from tests.grader.planted import SECONDS, plant_all
@@ -96,6 +97,21 @@ def test_an_interruption_while_a_host_starts(data: Data, tmp_path: Path) -> None
             grade_all([Submission("a", tmp_path)], store, data, environment, 1, interrupt, print)
     left = ["pgrep", "-f", f"^bwrap .*{tmp_path}"]
     poll(lambda: subprocess.run(left, capture_output=True, check=False).returncode == 1)
+
+
+def test_signals_are_reset_without_forking(data: Data, tmp_path: Path) -> None:
+    """A fork stops OpenBLAS's threads, so a run that is being diagnosed would never finish."""
+    client = "import signal; raise ValueError(signal.getsignal(signal.SIGHUP).name)"
+    (tmp_path / "client.py").write_text(client)
+    environment, forks = prepare(), []
+    os.register_at_fork(before=lambda: forks.append(True))
+    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as under nohup
+    try:
+        run = grade(tmp_path, data, "none", 1, 120, keep_client=True, environment=environment)
+    finally:
+        signal.signal(signal.SIGHUP, previous)
+    assert "ValueError: SIG_DFL" in run.outcome.traceback
+    assert not forks
 
 
 def test_nothing_to_grade(tmp_path: Path) -> None:
