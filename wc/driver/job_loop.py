@@ -313,7 +313,7 @@ class JobRun:
         """Return True if no splits are outstanding and the replicas agree.
 
         Each replica is compared with ``own``, the local replica's status. The replicas in ``away``
-        do not have to respond.
+        do not have to respond or agree.
 
         If the replicas differ, this method also repairs them. It repairs this host's splits on
         every replica, and other hosts' splits if the local replica is out of date.
@@ -321,6 +321,9 @@ class JobRun:
         statuses = self.replicas.ask_all(
             lambda replica: replica.job(self.spec.name).status(self.spec.origins)
         )
+        behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
+        if behind:  # these replicas respond, so find out whether they accept splits again
+            self._repair(self.spec.origins)
         own_origin = [status.origins[self.host] for status in statuses.values()]
         if any(o.copied_revision < self.outbox.manifest.revision for o in own_origin):
             self.outbox.share()

@@ -3,6 +3,7 @@ again once it takes writes."""
 
 from __future__ import annotations
 
+import random
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -109,6 +110,44 @@ def test_a_replica_that_takes_no_writes_is_away(
         for path in node.folder.glob("*.log"):
             lines = [line for line in path.read_text().splitlines() if refusal.says in line]
             assert len(lines) == len({line.partition(" WARNING ")[2] for line in lines}), path
+
+
+def leave_room(client, size):
+    client.config_set("maxmemory", client.info("memory")["used_memory"] + size)
+
+
+def test_a_successful_probe_does_not_end_a_series_of_rejected_writes(servers, monkeypatch):
+    monkeypatch.setattr("wc.backends.redis.replica.RELAPSE_SECONDS", 3600)
+    replicas = servers.replicas()
+    replica = replicas.by_name["h3"]
+    leave_room(servers.client("h3"), 1 << 20)
+    try:
+        for _ in range(2):
+            with pytest.raises(Rejected, match="maxmemory"):
+                replica.job("large").apply("h1", [(1, bytes(2 << 20))])
+            eventually(lambda: replica.available() and not replica.write_error(), "a probe passes")
+        assert replica.unavailable_seconds() > 0
+        monkeypatch.setattr("wc.backends.redis.replica.RELAPSE_SECONDS", 0)
+        assert replica.unavailable_seconds() == 0
+    finally:
+        servers.client("h3").config_set("maxmemory", 0)
+        replicas.close()
+
+
+def test_a_job_finishes_without_a_replica_that_has_no_room_for_a_split(cluster, tmp_path):
+    """The nearly full replica is h1, which would otherwise be the host that adopts splits."""
+    words = random.Random(1).randbytes(2 << 20).hex(" ", 50)  # at least 2 MB, even if compressed
+    (tmp_path / "words.txt").write_text(words)
+    client = cluster.client("h1")
+    leave_room(client, 2 << 20)
+    cluster.start()
+    cluster.submit("tight", f"{tmp_path}/words.txt", split_bytes=1 << 30, publish=1)
+    for node in cluster.nodes[1:]:
+        outcome = eventually(lambda n=node: cluster.outcome(n, "tight"), f"{node.name} finishes")
+        assert (outcome["complete"], outcome["away"]) == (True, ["h1"])
+        assert outcome["published"]["distinct"] == len(words.split())
+    client.config_set("maxmemory", 0)
+    assert cluster.wait("tight")[0]["state"] == outcome["state"]
 
 
 def test_a_call_that_is_refused_is_said_and_tried_again(cluster: Cluster, tmp_path: Path) -> None:

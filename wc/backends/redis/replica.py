@@ -14,6 +14,7 @@ load it, so they reload it and retry the call.
 
 from __future__ import annotations
 
+import math
 import re
 import socket
 import time
@@ -57,6 +58,8 @@ WATCH_ANSWER_SECONDS = 2.0
 POLL_SECONDS = 0.1
 #: How many seconds ``failure_reason`` remembers a rejected call. Important calls retry sooner.
 REFUSAL_SECONDS = 3.0
+#: A replica that rejects a write again within this many seconds has not recovered in between.
+RELAPSE_SECONDS = 5.0
 
 #: Exceptions that mean the server did not respond. Any other RedisError is a response.
 _NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
@@ -142,6 +145,7 @@ class Replica:
         self._may_load = user == "driver"
         self._breaker = Breaker(self.write_error, name, self.longest_pause)
         self._refusal, self._refused_at = "", 0.0
+        self._rejecting = (0.0, -math.inf)  # the first and last in a series of rejected writes
         self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
         self.errors = ErrorCounts()
         #: For backends and admin tools. Other code should use ``job``, ``queue`` or ``registry``.
@@ -208,8 +212,13 @@ class Replica:
         return self._breaker.closed
 
     def unavailable_seconds(self) -> float:
-        """Return how many seconds the replica has been unavailable, or 0 if it is available."""
-        return self._breaker.open_for()
+        """Return how many seconds the replica has been unreachable or rejecting writes, or 0.
+
+        A server that is nearly out of memory can pass the breaker's small probe and still reject
+        every split. A successful probe therefore does not end a series of rejections.
+        """
+        first, last = self._rejecting
+        return max(self._breaker.open_for(), last - first if self._is_rejecting() else 0.0)
 
     def failure_reason(self) -> str:
         """Return the replica's most recent error, or an empty string if the replica is healthy."""
@@ -254,8 +263,19 @@ class Replica:
         try:
             self._timed(lambda: self.client.unguarded.fcall("wc_drop", len(names), *names))
         except (redis.RedisError, OSError) as error:
-            return "" if functions.is_missing(error) else error_message(error)
+            if functions.is_missing(error):
+                return ""
+            if isinstance(error, redis.ResponseError):
+                self._note_rejection()
+            return error_message(error)
         return ""
+
+    def _is_rejecting(self) -> bool:
+        return time.monotonic() - self._rejecting[1] < host_speed.scaled(RELAPSE_SECONDS)
+
+    def _note_rejection(self) -> None:
+        now = time.monotonic()
+        self._rejecting = self._rejecting[0] if self._is_rejecting() else now, now
 
     def _timed(self, call: Callable[[], object]) -> None:
         began = time.monotonic()
@@ -276,6 +296,8 @@ class Replica:
             self.errors.add(error, self._refusal)
             if reason := self.write_error():
                 self._breaker.failed(reason)
+            elif "maxmemory" in self._refusal or USERS_CHANGED in self._refusal:
+                self._note_rejection()
             raise Rejected(self.name, self._refusal) from error
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:

@@ -1,9 +1,9 @@
 """Take over the splits of unreachable hosts.
 
-When a host's replica has not responded for ``after`` seconds, the first reachable host in the job
-adopts its splits. This requires shared input files and a copy of the missing host's manifest. The
-copy normally comes from the local replica. If the host has been unreachable from the start, the
-copy comes from the plan in the job directory.
+When a host's replica has been unreachable or rejecting writes for ``after`` seconds, the first
+working host in the job adopts its splits. This requires shared input files and a copy of the
+missing host's manifest. The copy normally comes from the local replica. If the host has been
+unreachable from the start, the copy comes from the plan in the job directory.
 
 When the host comes back, it does not have to repeat the adopted work. If both hosts enqueue a
 split, they use the same ID, so the split is applied only once. In jobs that use manual repair, the
@@ -64,8 +64,9 @@ class Adoption:
             self.outboxes.pop(origin).close()
 
     def away(self) -> set[str]:
-        """Return the names of the replicas that have not responded for ``after`` seconds."""
-        return {r.name for r in self._replicas.all if r.unavailable_seconds() > self._after}
+        """Return the names of the other replicas that have been failing for ``after`` seconds."""
+        others = (replica for replica in self._replicas.all if replica is not self._own)
+        return {replica.name for replica in others if replica.unavailable_seconds() > self._after}
 
     def update(self, away: set[str]) -> set[str]:
         """Take over the splits of unreachable hosts, and hand them back when the hosts recover.
@@ -75,7 +76,7 @@ class Adoption:
 
         Raises Unavailable if a request to a replica fails.
         """
-        adopted = away.intersection(self._spec.origins) if self._is_adopter() else set()
+        adopted = away.intersection(self._spec.origins) if self._is_adopter(away) else set()
         adopted = set(filter(self._is_allowed, adopted))
         for origin in self.outboxes.keys() - adopted:
             log.info("%s: %s is reachable again, handing its splits back", self._spec.name, origin)
@@ -93,13 +94,14 @@ class Adoption:
         gone_at = time.time() - self._replicas.by_name[origin].unavailable_seconds()
         return self._folder.adoption_allowed_at(origin) > gone_at - NOTICE_SECONDS
 
-    def _is_adopter(self) -> bool:
+    def _is_adopter(self, away: set[str]) -> bool:
         """Return True if this host is responsible for the splits of unreachable hosts.
 
         Of the job's reachable hosts, the one whose name sorts first is responsible. No host takes
         over unless the input files are shared.
         """
-        present = [o for o in self._spec.origins if self._replicas.by_name[o].available()]
+        present = {replica.name for replica in self._replicas.available()} - away
+        present.intersection_update(self._spec.origins)
         return self._spec.shared and self._own.name == min(present, default="")
 
     def _adopt(self, origin: str) -> bool:
