@@ -108,12 +108,14 @@ def repair_replicas(
 
 def _combine(answers: list[RepairResult]) -> Repair:
     """Combine the repair results from several hosts into one."""
-    total = cast(Repair, {**min(reversed(answers), key=lambda one: len(one["unreachable"]))})
+    best = min(reversed(answers), key=lambda one: len(one["unreachable"]))
+    total = cast(Repair, {**best})
     for key in ("missing", "copied", "bytes", "rounds", "lost"):
         total[key] = sum(cast(int, answer.get(key, 0)) for answer in answers)
     total["seconds"] = sum(answer["seconds"] for answer in answers)
     total["before"] = _merged(answer.get("before", {}) for answer in reversed(answers))
-    total["after"] = _merged(answer.get("after", {}) for answer in answers)
+    # The verdict is the best host's, so its rows take precedence.
+    total["after"] = _merged(answer.get("after", {}) for answer in [*answers, best])
     groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
     total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
     total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
@@ -168,10 +170,13 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
     names, seconds, lines = answer["jobs"], answer["seconds"], []
     jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no jobs yet"
     for job, before in answer.get("before", {}).items():
-        lines += _table(job, before, {} if check else answer["after"][job])
+        after = answer["after"][job]
+        lines += _table(job, after, {}) if check else _table(job, before, after)
     did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
     if check:  # splits that every replica has lost cannot be copied
         did = f"would copy {'up to ' if answer.get('lost') else ''}{answer['missing']:,}"
+    elif answer["converged"] and (arrived := answer["missing"] - answer["copied"]) > 0:
+        did += f", and {arrived:,} arrived in the meantime"
     took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
     compared = f"compared {plural(answer['compared'], 'split')}"
     if len(answer.get("sides", ())) > 1:
@@ -198,14 +203,33 @@ def repair_lines(answer: Repair, *, check: bool) -> list[str]:
             " compacted. There is no way to tell which counts are correct, so restart the job with"
             f" `fab start-job --replace --name {base['job']} {format_inputs(base['input'])}`."
         )
-    latest = answer.get("after", {}).values()
-    if answer["converged"] and any(len({s["digest"] for s in job.values()}) > 1 for job in latest):
-        lines.append(
-            "All replicas were identical in the final comparison. The table was read at a different"
-            " moment, while their counts were changing."
-        )
-    elif answer["converged"]:
-        lines.append("All replicas are identical.")
-    elif not answer["unreachable"]:  # otherwise we cannot tell
-        lines.append("The replicas are incomplete." if uncounted else "The replicas differ.")
-    return lines
+    return lines + _verdict(answer)
+
+
+def _verdict(answer: Repair) -> list[str]:
+    """Say whether the replicas are identical, in terms that agree with the table."""
+    tables = [rows.values() for rows in answer.get("after", {}).values()]
+    digests_differ = any(len({row["digest"] for row in rows}) > 1 for rows in tables)
+    counts_differ = any(len({row["count"] for row in rows} - {None}) > 1 for rows in tables)
+    if not answer["converged"]:
+        if answer["unreachable"]:  # we cannot tell
+            return []
+        if counts_differ and not digests_differ:
+            return [
+                "The replicas have the same splits, but their published counts differ. Run"
+                " `fab verify` to find out which are wrong."
+            ]
+        return [
+            "The replicas are incomplete." if answer.get("uncounted") else "The replicas differ."
+        ]
+    if digests_differ or counts_differ:
+        return [
+            "The replicas were identical when they were compared, but the hosts run an older"
+            " version that reads the table at other moments. Run `fab provision` to upgrade them."
+        ]
+    if newer := answer.get("newer"):
+        return [
+            f"All replicas are identical, apart from {plural(newer, 'split')} counted while this"
+            " command ran, which the comparison leaves out."
+        ]
+    return ["All replicas are identical."]

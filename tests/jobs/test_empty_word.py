@@ -49,6 +49,7 @@ def test_read_repair_tells_the_empty_word_from_no_word(word: str | None, shown: 
     answer: Any = dict.fromkeys(("seconds", "copied", "bytes", "missing", "compared"), 0)
     answer |= {"jobs": ["tweets"], "unreachable": [], "converged": True}
     answer["before"] = {"tweets": {"h1": {"splits": 1, "word": word, "count": 7, "digest": "d"}}}
+    answer["after"] = answer["before"]
     heading, row, *_ = repair_lines(answer, check=True)
     assert ("(empty word)" in heading) == (word == "")
     assert row.split()[3] == shown

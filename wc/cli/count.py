@@ -22,21 +22,20 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
     counts. These totals may cover only the most frequent words. Any remaining words are looked up
     in the per-split counts.
     """
-    status = store.status(spec.origins)
     # Words are stored in NFC form, but a terminal may send accents as combining characters.
     counted_as = {word: compose(word, spec.rules) for word in words}
-    counts: dict[str, int | None] = dict.fromkeys(counted_as.values())
-    if status.published == status.digest or not spec.has_deltas:
-        extent, published = store.published_counts(list(counts))
-        # Older versions do not store an extent.
-        complete = not spec.publish if extent is None else extent.complete
-        counts = {
-            word: 0 if number is None and complete else number
-            for word, number in zip(counts, published, strict=True)
-        }
-    if rest := [word for word, number in counts.items() if number is None]:
+    reading = store.read(spec.origins, list(counted_as.values()))
+    status = reading.status
+    is_published = status.published == status.digest or not spec.has_deltas
+    counts = reading.published if is_published else {}
+    # Older versions do not store an extent.
+    has_all = not spec.publish if reading.extent is None else reading.extent.complete
+    rest = [word for word in counted_as.values() if word not in counts]
+    if rest and not (is_published and has_all):
         view = View(spec.origins) if len(rest) > SEARCHED_WORDS else WordsView(spec.origins, rest)
-        view.refresh(store)
+        status = view.read(store)
+        if counts and status.digest != reading.status.digest:
+            return count(store, spec, words)  # the published totals have just become outdated
         counts |= {word: view.tally.get(word) for word in rest}
-    found = [(word, counts[form] or 0) for word, form in counted_as.items()]
+    found = [(word, counts.get(form, 0)) for word, form in counted_as.items()]
     return {**with_state(found, spec, status), "tokenizer": spec.tokenizer}

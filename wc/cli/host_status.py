@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import time
 import zlib
+from collections.abc import Mapping
 from typing import Any
 
 from wc.backends import error_counts
@@ -17,6 +18,7 @@ from wc.core.config import Config
 from wc.core.flow import pacing
 from wc.core.records import HostState, JobFacts
 from wc.counts import kernel
+from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
 from wc.jobs import host_jobs, losses, plan_progress
 from wc.jobs.folder import JobFolder
@@ -54,17 +56,23 @@ def status(config: Config, replica: Replica, job: str) -> HostState:
         spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
         if spec is not None:
             store = replica.job(spec.name)
-            facts = answer["job"] = job_facts(store, spec, config, store.status(spec.origins))
+            # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
+            reading = None if "maxmemory" in answer["refuses"] else store.read(spec.origins)
+            job_status = reading.status if reading else store.status(spec.origins)
+            facts = answer["job"] = job_facts(store, spec, config, job_status)
             facts["repairs"] = repairs.totals(config.jobs / spec.name)
-            facts["dots"] = {origin: _dots(store, origin) for origin in spec.origins}
+            if reading:
+                facts["dots"] = _bitmaps(reading.dots)
     except Unavailable as error:
         answer["error"] = str(error)
     return answer
 
 
-def _dots(store: ResultStore, origin: str) -> str:
-    dots = store.dot_sets(origin)
-    return base64.b64encode(zlib.compress(bitmap.union([dots.applied, dots.retracted]), 1)).decode()
+def _bitmaps(dots: Mapping[str, DotSets]) -> dict[str, str]:
+    """Encode a replica's splits for JobFacts."""
+    bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
+    bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
+    return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}
 
 
 def _errors(config: Config) -> dict[str, Any]:
@@ -108,7 +116,7 @@ def job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStat
     if outcome and "published" in outcome and outcome["state"] == status.published:
         extent = outcome["published"]  # recorded when the job finished
     else:
-        extent = found._asdict() if (found := store.extent()) else None
+        extent = found._asdict() if status.published and (found := store.extent()) else None
     is_fresh = time.time() - written <= pacing.interval(FRESH_SECONDS, len(config.replicas))
     troubles = progress.get("troubles", {}) if is_fresh else {}
     return {

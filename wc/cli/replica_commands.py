@@ -20,7 +20,7 @@ from wc.cli.count import count
 from wc.cli.file_commands import Answer
 from wc.cli.job_list import job_list
 from wc.cli.top import top
-from wc.cli.top_groups import UnreadableCounts, top_groups
+from wc.cli.top_groups import top_groups
 from wc.core.config import Config
 from wc.core.files.links import without_secret
 from wc.jobs import host_jobs, tombstones
@@ -33,6 +33,7 @@ from wc.replication import checkpoints
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.bases.delta_search import unretractable_splits
 from wc.replication.job_deletion import delete
+from wc.replication.merged_view import UnreadableCounts
 from wc.replication.repair_jobs import repair_jobs
 from wc.transfer.export import export
 from wc.transfer.merge import merge_file

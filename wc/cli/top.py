@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from wc.backends.redis.reading import Reading
 from wc.backends.redis.result_store import ResultStore
 from wc.core.records import TopWords, Words
 from wc.crdt.status import JobStatus
@@ -16,14 +17,12 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
     they are up to date and contain enough words, or if the job does not store per-split counts.
     Otherwise (for example, while the job is running), the per-split counts are added up.
     """
-    status = store.status(spec.origins)
-    published = status.published == status.digest and has_top(store, spec, limit)
-    if published or not spec.has_deltas:
-        words = store.published_top(limit)
+    reading = store.read(spec.origins, top=limit)
+    if has_top(reading, spec, limit) or not spec.has_deltas:
+        status, words = reading.status, list(reading.published.items())
     else:
         view = View(spec.origins)
-        view.refresh(store)
-        words = view.tally.top(limit)
+        status, words = view.read(store), view.tally.top(limit)
     return {**with_state(words, spec, status), "digest": status.digest}
 
 
@@ -38,12 +37,14 @@ def with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -
     }
 
 
-def has_top(store: ResultStore, spec: JobSpec, limit: int) -> bool:
-    """Return True if the ``limit`` most frequent words have been published.
+def has_top(reading: Reading, spec: JobSpec, limit: int) -> bool:
+    """Return True if the ``limit`` most frequent words are published and up to date.
 
     A limit of 0 means all words.
     """
-    extent = store.extent()
+    extent = reading.extent
+    if reading.status.published != reading.status.digest:
+        return False
     if extent is None:  # published by an older version
         return not spec.publish or 0 < limit <= spec.publish
     return extent.complete or 0 < limit <= extent.words

@@ -9,14 +9,10 @@ from wc.cli.top import has_top, with_state
 from wc.core.records import TopWords
 from wc.core.word_groups import Group, grouped
 from wc.jobs.spec import JobSpec
-from wc.replication.merged_view import View
+from wc.replication.merged_view import UnreadableCounts, View
 
 #: The number of words to read from the sorted set at a time.
 PAGE_WORDS = 20_000
-
-
-class UnreadableCounts(Exception):
-    """The replica cannot provide a consistent list of words."""
 
 
 def top_groups(
@@ -26,28 +22,26 @@ def top_groups(
 
     Raises UnreadableCounts if some counts are lost, or if a finished result changes midway.
     """
-    status, extent = store.status(spec.origins), store.extent()
-    is_published = status.published == status.digest and has_top(store, spec, limit)
+    reading = store.read(spec.origins)
+    status, extent = reading.status, reading.extent
     groups: Iterable[Group]
-    if is_published and extent and (0 < limit <= PAGE_WORDS or not spec.has_deltas):
+    if (
+        has_top(reading, spec, limit)
+        and extent
+        and (0 < limit <= PAGE_WORDS or not spec.has_deltas)
+    ):
         rows = min(limit or extent.words, extent.words)
         groups = _pages(store, spec, rows, status.digest)
     elif spec.has_deltas:  # adding up is faster than reading a large sorted set
         view = View(spec.origins)
-        view.refresh(store)
-        if view.incomplete:
-            raise UnreadableCounts(
-                f"This replica has lost some of the counts of job {spec.name}. Run "
-                "`fab read-repair` and try again."
-            )
+        status = view.read(store)
         rows = min(limit or len(view.tally), len(view.tally))
         groups = view.tally.groups(rows)
     else:  # workers are still changing the sorted set, so pages could repeat or skip words
-        words = store.published_top(limit)
-        rows, groups = len(words), grouped(words)
-    # If the replica changed while it was being read, neither digest describes the words.
-    digest = status.digest if store.status(spec.origins).digest == status.digest else ""
-    return {**with_state([], spec, status), "digest": digest}, rows, groups
+        reading = store.read(spec.origins, top=limit)
+        status, rows = reading.status, len(reading.published)
+        groups = grouped(reading.published.items())
+    return {**with_state([], spec, status), "digest": status.digest}, rows, groups
 
 
 def _pages(store: ResultStore, spec: JobSpec, rows: int, digest: str) -> Iterator[Group]:

@@ -42,8 +42,9 @@ class JobFacts(TypedDict):
     - ``dead``: the failed splits, as {split ID: {"error": message}}.
     - ``extent``: how many words are published (wc/backends/api.py).
     - ``troubles``: why the driver or workers are waiting.
-    - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. The
-      bitmaps are zlib-compressed and Base64-encoded.
+    - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. If any
+      are retracted, they have a second bitmap under "HOST/retracted". The bitmaps are
+      zlib-compressed and Base64-encoded.
     - ``earlier_dots``: the same bitmaps, read slightly earlier.
     """
 
@@ -148,6 +149,8 @@ class RepairResult(TypedDict):
     - ``missing``, ``copied``: how many splits were missing and how many were copied, across all
       replicas.
     - ``left``: the number of splits that are still missing from the target replicas.
+    - ``newer``: the number of splits that were counted while the command ran and had not reached
+      every replica yet. They are left out of ``after``, ``converged`` and ``agreed``.
     - ``lost``: the number of splits whose counts a replica had lost.
     - ``uncounted``: the number of splits that are not on any replica yet.
     - ``converged``: whether all replicas reported the same digest and nothing needs recounting.
@@ -171,6 +174,7 @@ class RepairResult(TypedDict):
     agreed: bool
     reached: list[str]
     unreachable: list[str]
+    newer: NotRequired[int]
     lost: NotRequired[int]
     uncounted: NotRequired[int]
     refused: NotRequired[dict[str, str]]

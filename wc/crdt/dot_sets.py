@@ -29,6 +29,11 @@ class DotSets:
     base_digest: str = NO_DIGEST
 
     @property
+    def live(self) -> bytes:
+        """A bitmap of the splits that make up the result: applied, and not retracted."""
+        return bitmap.difference(self.applied, self.retracted)
+
+    @property
     def base(self) -> tuple[int, bytes, str]:
         """A key for checking whether two replicas have the same compacted counts."""
         return self.through, self.excluded, self.base_digest
@@ -52,8 +57,12 @@ def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
 
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:
     """Compute an applied split's contribution to the digest. This must match merge.lua."""
-    text = f"{origin}/{seq}/".encode() + delta.checksum(packed)
-    return sha1(text, usedforsecurity=False).hexdigest()
+    return checksum_digest(origin, seq, delta.checksum(packed))
+
+
+def checksum_digest(origin: str, seq: int, checksum: bytes) -> str:
+    """Like `dot_digest`, given only the checksum of the split's counts."""
+    return sha1(f"{origin}/{seq}/".encode() + checksum, usedforsecurity=False).hexdigest()
 
 
 def mark_digest(origin: str, seq: int) -> str:

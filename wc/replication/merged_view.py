@@ -7,8 +7,8 @@ the compacted counts.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from typing import Generic, Protocol, TypeVar
 
@@ -21,12 +21,17 @@ from wc.counts.delta import DeltaError
 from wc.counts.kernel import Tally
 from wc.counts.lookup import Lookup
 from wc.crdt.dot_sets import DotSets
+from wc.crdt.status import JobStatus
 
 #: The maximum number of attempts per refresh. A refresh restarts if the base changes midway.
 TRIES = 10
 #: The approximate batch size in bytes, and the maximum number of deltas per batch. Adding a batch
 #: is twice as fast as adding its deltas one by one.
 BATCH_BYTES, BATCH_DOTS = 32 << 20, 256
+
+
+class UnreadableCounts(Exception):
+    """The replica cannot provide counts that match its list of splits."""
 
 
 class Sum(Protocol):
@@ -63,10 +68,7 @@ class Fold(Generic[T]):
     def refresh(self, store: ResultStore) -> int:
         """Update the sum from the replica, and return the number of splits processed."""
         new = 0
-        self._batch.clear()  # discard leftovers from a failed refresh
-        # Large batches are added in a second thread while the next batch is being fetched.
-        self._adding = BackgroundCall("sum")
-        with closing(self._adding):
+        with self._batching():
             for _ in range(TRIES):
                 self.incomplete.clear()
                 tally = self.tally
@@ -75,6 +77,53 @@ class Fold(Generic[T]):
                 if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
                     break
         return new
+
+    def read(self, store: ResultStore) -> JobStatus:
+        """Update the sum, and return the replica's status for exactly the splits in that sum.
+
+        Raises UnreadableCounts if the replica has lost some counts or keeps being compacted.
+        """
+        for _ in range(TRIES):
+            self.refresh(store)
+            if self.incomplete:
+                raise UnreadableCounts(
+                    "This replica has lost some of the job's counts. Run `fab read-repair` and try "
+                    "again."
+                )
+            reading = store.read(self._origins)
+            if self.refresh_to(store, reading.dots):
+                return reading.status
+        raise UnreadableCounts("The job's counts kept changing while they were read. Try again.")
+
+    def refresh_to(self, store: ResultStore, dots: Mapping[str, DotSets]) -> bool:
+        """Make the sum cover exactly the splits in ``dots``, ignoring any that arrived later.
+
+        Returns False if that is no longer possible, because the replica has lost some of these
+        splits or compacted them together with later ones.
+        """
+        for from_scratch in (False, True):
+            with self._batching():
+                for origin in self._origins:
+                    if from_scratch or not self._covers(origin, dots[origin]):
+                        self._rebuild(store, origin)
+                    self._fold(store, origin, dots[origin])
+                self._add_batch()
+            if all(self._matches(origin, dots[origin]) for origin in self._origins):
+                return True
+            self._begin()
+        return False
+
+    @contextmanager
+    def _batching(self) -> Iterator[None]:
+        self._batch.clear()  # discard leftovers from a failed refresh
+        # Large batches are added in a second thread while the next batch is being fetched.
+        self._adding = BackgroundCall("sum")
+        with closing(self._adding):
+            yield
+
+    def _matches(self, origin: str, dots: DotSets) -> bool:
+        summed = bitmap.difference(self._added[origin], self._subtracted[origin])
+        return summed.rstrip(b"\0") == dots.live.rstrip(b"\0")
 
     def _refresh(self, store: ResultStore, origin: str) -> int:
         new = 0

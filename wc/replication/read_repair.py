@@ -14,11 +14,12 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
 from wc.backends.api import Rejected, Unavailable
+from wc.backends.redis.reading import Reading
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.core import bitmap
@@ -96,15 +97,21 @@ class Repair:
         self._bucket = bucket
         self._copies = copies
 
-    def run(self, *, check: bool = False) -> Report:
+    def run(self, *, check: bool = False, readings: Mapping[str, Reading] | None = None) -> Report:
         """Compare the reachable replicas and copy the missing splits.
 
-        If ``check`` is true, nothing is copied.
+        If ``check`` is true, nothing is copied. If the caller has already read the replicas, it can
+        pass those ``readings`` to be compared.
         """
         report = Report()
         self._find_lost(report, check)
         for origin in self._origins:
-            self._repair_origin(origin, report, check)
+            if readings is None:
+                have = self._dot_sets(origin)
+            else:
+                names = readings.keys() & (self._sources | self._targets)
+                have = {name: readings[name].dots[origin] for name in names}
+            self._repair_origin(origin, have, report, check)
         if not check:
             sync_metadata(
                 self._replicas,
@@ -144,8 +151,9 @@ class Repair:
                 )
         return sum(lost.values())
 
-    def _repair_origin(self, origin: str, report: Report, check: bool) -> None:
-        have = self._dot_sets(origin)
+    def _repair_origin(
+        self, origin: str, have: dict[str, DotSets], report: Report, check: bool
+    ) -> None:
         report.reached.update(have)
         applied = bitmap.union([h.applied for h in have.values()])
         report.compared += bitmap.count(applied)

@@ -4,24 +4,58 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.core import repairs
 from wc.core.files.links import without_secrets
-from wc.core.records import RepairResult
-from wc.crdt.status import JobStatus
+from wc.core.records import RepairResult, Side
 from wc.jobs.spec import JobSpec
 from wc.replication.bases.delta_archive import Archive
 from wc.replication.job_deletion import known_jobs
-from wc.replication.read_repair import Repair
-from wc.replication.side_by_side import SideBySide, quiet_statuses
+from wc.replication.read_repair import Repair, Report
+from wc.replication.side_by_side import Comparison, SideBySide
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
 ROUNDS = 5
 #: The maximum number of jobs in the before-and-after comparison.
 SHOWN_JOBS = 3
+
+
+@dataclass(frozen=True)
+class Repaired:
+    """The outcome for one job.
+
+    The verdict and the rows in ``after`` both come from ``comparison``, so they cannot contradict
+    each other.
+    """
+
+    rounds: list[Report]
+    seconds: float
+    comparison: Comparison
+    before: dict[str, Side]
+    after: dict[str, Side]
+
+    @property
+    def left(self) -> int:
+        """The number of missing splits that the last round did not copy."""
+        return max(0, self.rounds[-1].missing - self.rounds[-1].copied)
+
+    @property
+    def uncounted(self) -> int:
+        """The number of splits that are not on any replica yet."""
+        return min((r.status.unsettled for r in self.comparison.readings.values()), default=0)
+
+    def agree(self, names: Collection[str]) -> bool:
+        """Return True if all the named replicas responded with identical, intact counts."""
+        found = [r.status for name, r in self.comparison.readings.items() if name in names]
+        if len(found) < len(names) or any(status.lost for status in found):
+            return False
+        # Digests do not cover the published totals, which a non-atomic commit can get wrong.
+        counts = {row["count"] for name, row in self.after.items() if name in names} - {None}
+        return len({status.digest for status in found}) == 1 and len(counts) <= 1
 
 
 def repair_jobs(
@@ -40,73 +74,76 @@ def repair_jobs(
     """
     known = known_jobs(replicas)
     specs = _specs(replicas, known, job, register=not check)
-    shown = {spec.name: SideBySide(replicas, spec) for spec in _shown(replicas, specs)}
-    before = {name: sides.read() for name, sides in shown.items()}
-    started = time.monotonic()
+    shown = _shown(replicas, specs)
     all_names = list(replicas.by_name)
     involved = {
         *(all_names if sources is None else sources),
         *(all_names if targets is None else targets),
     }
-    totals = {"compared": 0, "missing": 0, "copied": 0, "left": 0, "bytes": 0, "lost": 0}
-    reached = set() if specs else known.keys() & involved
-    disputed: list[str] = []
-    disputed_bases: list[dict[str, str]] = []
-    rounds = 0
+    done = {}
     for spec in specs:
-        compared = 0
-        for _ in range(ROUNDS):
-            rounds += 1
-            report = Repair(
-                replicas,
-                spec.name,
-                spec.origins,
-                sources=sources,
-                targets=targets,
-                archive=None if jobs is None else Archive(jobs / spec.name),
-            ).run(check=check)
-            if jobs is not None:
-                repairs.note_copied(jobs / spec.name, "read-repair", report.received)
-            reached |= report.reached
-            compared = max(compared, report.compared)
-            for key in ("missing", "copied", "bytes", "lost"):
-                totals[key] += getattr(report, key)
-            if check or not report.copied:
-                break
-        disputed += (f"{spec.name} {dot}" for dot in report.disputed)
-        disputed_bases += (
-            {"job": spec.name, "origin": origin, "input": without_secrets(spec.input)}
-            for origin in report.disputed_bases
+        folder = None if jobs is None else jobs / spec.name
+        archive = None if folder is None else Archive(folder)
+        repair = Repair(
+            replicas, spec.name, spec.origins, sources=sources, targets=targets, archive=archive
         )
-        totals["compared"] += compared
-        totals["left"] += max(0, report.missing - report.copied)
-    seconds = time.monotonic() - started
-    statuses = [quiet_statuses(replicas, spec) for spec in specs]
-    uncounted = sum(min((s.unsettled for s in found.values()), default=0) for found in statuses)
-    converged = known.keys() == replicas.by_name.keys() and all(
-        _agree(found, replicas.by_name.keys()) for found in statuses
-    )
+        sides = SideBySide(replicas, spec, is_shown=spec in shown)
+        done[spec.name] = _check(repair, sides) if check else _repair(repair, sides, folder)
+    rounds = [report for one in done.values() for report in one.rounds]
+    reached = set().union(*(r.reached for r in rounds)) if specs else known.keys() & involved
+    lost = sum(report.lost for report in rounds)
+    uncounted = sum(one.uncounted for one in done.values())
+    converged = known.keys() == set(all_names) and all(o.agree(all_names) for o in done.values())
     return {
-        "jobs": [spec.name for spec in specs],
-        "compared": totals["compared"],
-        "missing": totals["missing"],
-        "copied": totals["copied"],
-        "left": totals["left"],
-        "bytes": totals["bytes"],
-        "lost": totals["lost"],
-        "rounds": rounds,
-        "seconds": seconds,
-        "before": before,
-        "after": before if check else {n: s.read(until_equal=converged) for n, s in shown.items()},
+        "jobs": list(done),
+        "compared": sum(max(report.compared for report in one.rounds) for one in done.values()),
+        "missing": sum(report.missing for report in rounds),
+        "copied": sum(report.copied for report in rounds),
+        "left": sum(one.left for one in done.values() if not one.agree(involved)),
+        "newer": sum(one.comparison.newer for one in done.values()),
+        "bytes": sum(report.bytes for report in rounds),
+        "lost": lost,
+        "rounds": len(rounds),
+        "seconds": sum(one.seconds for one in done.values()),
+        "before": {spec.name: done[spec.name].before for spec in shown},
+        "after": {spec.name: done[spec.name].after for spec in shown},
         "uncounted": uncounted,
-        "converged": converged and not (totals["lost"] and uncounted),
-        "agreed": known.keys() >= involved and all(_agree(found, involved) for found in statuses),
+        "converged": converged and not (lost and uncounted),
+        "agreed": known.keys() >= involved and all(one.agree(involved) for one in done.values()),
         "reached": sorted(reached),
         "unreachable": sorted(involved - reached),
         "refused": {n: why for n, why in replicas.failure_reasons().items() if n in reached},
-        "disputed": disputed,
-        "disputed_bases": disputed_bases,
+        "disputed": [f"{job} {dot}" for job, o in done.items() for dot in o.rounds[-1].disputed],
+        "disputed_bases": [
+            {"job": spec.name, "origin": origin, "input": without_secrets(spec.input)}
+            for spec in specs
+            for origin in done[spec.name].rounds[-1].disputed_bases
+        ],
     }
+
+
+def _repair(repair: Repair, sides: SideBySide, folder: Path | None) -> Repaired:
+    """Repair one job until a round copies nothing. ``folder`` is its directory on this host."""
+    earlier = sides.read()
+    before = sides.rows(earlier)
+    started, rounds = time.monotonic(), []
+    for _ in range(ROUNDS):
+        rounds.append(report := repair.run())
+        if folder is not None:
+            repairs.note_copied(folder, "read-repair", report.received)
+        if not report.copied:
+            break
+    seconds = time.monotonic() - started
+    comparison = sides.compare(earlier)
+    return Repaired(rounds, seconds, comparison, before, sides.rows(comparison.readings))
+
+
+def _check(repair: Repair, sides: SideBySide) -> Repaired:
+    """Find out what one job's replicas are missing, without changing them."""
+    comparison = sides.compare(sides.read())
+    rows, started = sides.rows(comparison.readings), time.monotonic()
+    report = repair.run(check=True, readings=comparison.readings)
+    return Repaired([report], time.monotonic() - started, comparison, rows, rows)
 
 
 def _specs(
@@ -125,10 +162,3 @@ def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
     found = replicas.ask_all(lambda replica: replica.statuses(specs[-BATCH_JOBS:])).values()
     differing = [s for s in specs[-BATCH_JOBS:] if len({f[s.name].digest for f in found}) > 1]
     return differing[-SHOWN_JOBS:] or specs[-1:]
-
-
-def _agree(statuses: Mapping[str, JobStatus], names: Collection[str]) -> bool:
-    """Return True if all the named replicas responded with identical, intact counts."""
-    found = [status for name, status in statuses.items() if name in names]
-    digests = {status.digest for status in found}
-    return len(found) == len(names) and len(digests) == 1 and not any(s.lost for s in found)

@@ -1,23 +1,31 @@
 """Compare a job's replicas side by side.
 
 The comparison shows each replica's digest, how many splits it holds and its count for a sample
-word.
+word. All three describe the same set of splits, even while workers are committing: the replica is
+read once, and the word is then counted in exactly the splits that this reading lists.
 """
 
 from __future__ import annotations
 
 import time
 from collections import defaultdict
+from collections.abc import Mapping
 from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
 
 from wc.backends.api import Unavailable
+from wc.backends.redis.reading import Reading
+from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
+from wc.core import bitmap
 from wc.core.flow import host_speed
 from wc.core.records import Side
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
-from wc.crdt.status import JobStatus
+from wc.crdt.dot_sets import checksum_digest, xor
+from wc.crdt.status import NO_DIGEST
 from wc.jobs.spec import JobSpec
 from wc.replication.merged_view import WordsView
 
@@ -26,75 +34,117 @@ MAX_LOOKUP_BYTES = 32 << 20
 #: How long to wait for a gap between commits, and how often to poll, in seconds.
 QUIET_SECONDS, POLL_SECONDS = 0.5, 0.01
 
+#: One reading for each reachable replica, by name.
+Readings = Mapping[str, Reading]
 
-def quiet_statuses(replicas: ReplicaSet, spec: JobSpec) -> dict[str, JobStatus]:
-    """Return the job's status on each reachable replica.
 
-    Commits reach the replicas at slightly different times. If the job is running and the replicas
-    differ, this waits briefly for them to agree.
-    """
-    deadline = time.monotonic() + host_speed.scaled(QUIET_SECONDS)
-    while True:
-        found = replicas.ask_all(lambda replica: replica.job(spec.name).status(spec.origins))
-        is_equal = len({status.digest for status in found.values()}) <= 1
-        if is_equal or any(s.settled for s in found.values()) or time.monotonic() > deadline:
-            return found
-        time.sleep(POLL_SECONDS)
+class Comparison(NamedTuple):
+    """The readings to compare, and the number of newly counted splits that they leave out."""
+
+    readings: Readings
+    newer: int = 0
 
 
 class SideBySide:
-    """Summarizes a job's replicas for comparison, using the same sample word for all of them."""
+    """Reads a job's replicas for comparison, using the same sample word for all of them.
 
-    def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
-        self._replicas, self._spec = replicas, spec
-        self._word: str | None = None
-        self._views = defaultdict[str, WordsView](
+    Unless ``is_shown`` is true, no word is chosen and ``rows`` returns nothing.
+    """
+
+    def __init__(self, replicas: ReplicaSet, spec: JobSpec, *, is_shown: bool) -> None:
+        self._replicas, self._spec, self._is_shown = replicas, spec, is_shown
+        self._word: str | None = None  # the empty word is a valid sample
+        self._views = defaultdict[tuple[str, int], WordsView](
             lambda: WordsView(spec.origins, [self._word or ""])
         )
 
-    def read(self, *, until_equal: bool = False) -> dict[str, Side]:
-        """Return a summary of each reachable replica.
+    def read(self) -> Readings:
+        """Read each reachable replica as it is now."""
+        for replica in self._replicas.available():
+            if self._is_shown and self._word is None:
+                with suppress(Unavailable, DeltaError):
+                    self._word = self._frequent_word(replica.job(self._spec.name))
+        words = [] if self._word is None else [self._word]
+        return self._replicas.ask_all(
+            lambda replica: replica.job(self._spec.name).read(self._spec.origins, words)
+        )
 
-        Retry briefly if a commit arrives during the read, or if ``until_equal`` is set and the
-        replicas differ.
+    def compare(self, earlier: Readings) -> Comparison:
+        """Read the replicas again, to find out whether they have caught up with ``earlier``.
+
+        A commit reaches the replicas at slightly different times, so this waits briefly for them to
+        agree. A busy job may never leave such a gap. In that case, the splits that were counted
+        after ``earlier`` and have not reached every replica yet are left out of the comparison.
         """
-        deadline, statuses = time.monotonic() + host_speed.scaled(QUIET_SECONDS), self._statuses()
+        deadline = time.monotonic() + host_speed.scaled(QUIET_SECONDS)
         while True:
-            counts = {name: self._count(name, status) for name, status in statuses.items()}
-            digests = {name: status.digest for name, status in statuses.items()}
-            later = self._statuses()
-            is_steady = digests == {name: status.digest for name, status in later.items()}
-            is_wanted = not until_equal or len(set(digests.values())) <= 1
-            if (is_steady and is_wanted) or time.monotonic() > deadline:
-                break
-            statuses = later
+            found = self.read()
+            if _are_equal(found) or any(reading.status.settled for reading in found.values()):
+                return Comparison(found)
+            if time.monotonic() > deadline:
+                return self._without_newer(found, earlier) or Comparison(found)
+            time.sleep(POLL_SECONDS)
+
+    def rows(self, readings: Readings) -> dict[str, Side]:
+        """Summarize each reading. The count is None if it is too costly or too late to find."""
         return {
             name: {
-                "splits": sum(origin.live_applied for origin in status.origins.values()),
+                "splits": sum(bitmap.count(dots.live) for dots in reading.dots.values()),
                 "word": self._word,
-                "count": counts[name],
-                "digest": status.digest,
+                "count": self._count(name, reading),
+                "digest": reading.status.digest,
             }
-            for name, status in statuses.items()
+            for name, reading in readings.items()
+            if self._is_shown
         }
 
-    def _statuses(self) -> dict[str, JobStatus]:
-        return self._replicas.ask_all(lambda r: r.job(self._spec.name).status(self._spec.origins))
+    def _without_newer(self, found: Readings, earlier: Readings) -> Comparison | None:
+        """Limit the readings to the splits that all replicas have, if that makes them equal.
 
-    def _count(self, replica: str, status: JobStatus) -> int | None:
-        store = self._replicas.by_name[replica].job(self._spec.name)
+        Returns None if a replica still lacks a split that any of them had in ``earlier``.
+        """
+        common, newer = {}, 0
+        for origin in self._spec.origins:
+            applied = [reading.dots[origin].applied for reading in found.values()]
+            common[origin] = bitmap.intersection(applied)
+            due = bitmap.union([reading.dots[origin].applied for reading in earlier.values()])
+            if any(bitmap.difference(due, common[origin])):
+                return None
+            newer += bitmap.count(bitmap.union(applied)) - bitmap.count(common[origin])
+        among = [self._replicas.by_name[name] for name in found]
+        limited = self._replicas.ask_all(lambda r: self._limit(r, found[r.name], common), among)
+        is_equal = limited.keys() == found.keys() and _are_equal(limited)
+        return Comparison(limited, newer) if is_equal else None
+
+    def _limit(self, replica: Replica, reading: Reading, applied: Mapping[str, bytes]) -> Reading:
+        """Return a reading with only the splits in ``applied``, and the digest of those splits."""
+        dots, origins = dict(reading.dots), dict(reading.status.origins)
+        for origin, kept in applied.items():
+            seqs = list(bitmap.members(bitmap.difference(dots[origin].applied, kept)))
+            checksums = replica.job(self._spec.name).checksums(origin, seqs)
+            digest = origins[origin].digest or NO_DIGEST
+            for seq, checksum in zip(seqs, checksums, strict=True):
+                digest = xor(digest, checksum_digest(origin, seq, checksum))
+            dots[origin] = replace(dots[origin], applied=kept)
+            # A replica reports an empty digest for an origin that it has no splits from.
+            origins[origin] = replace(origins[origin], digest="" if digest == NO_DIGEST else digest)
+        status = replace(reading.status, origins=origins)
+        return reading if status == reading.status else Reading(status, dots, None, {})
+
+    def _count(self, replica: str, reading: Reading) -> int | None:
+        store, status = self._replicas.by_name[replica].job(self._spec.name), reading.status
         if not status.applied:
             return 0
+        if self._word is None or status.lost:
+            return None
+        if status.published == status.digest or not self._spec.has_deltas:
+            return reading.published.get(self._word)
         with suppress(Unavailable, DeltaError):
-            if self._word is None:  # the empty word is a valid sample
-                self._word = self._frequent_word(store)
-            if self._word is None or status.lost:
-                return None
-            if status.published == status.digest or not self._spec.has_deltas:
-                return store.published_counts([self._word])[1][0]
             if sum(store.delta_bytes(self._spec.origins).values()) <= MAX_LOOKUP_BYTES:
-                self._views[replica].refresh(store)
-                return self._views[replica].tally.get(self._word)
+                # A recount can change a split's counts, so it needs a new view.
+                view = self._views[replica, status.stats.get("recounted", 0)]
+                if view.refresh_to(store, reading.dots):
+                    return view.tally.get(self._word)
         return None
 
     def _frequent_word(self, store: ResultStore) -> str | None:
@@ -110,3 +160,7 @@ class SideBySide:
                 tally.add(*filter(None, [first]))
                 top = tally.top(1)
         return top[0][0] if top else None
+
+
+def _are_equal(readings: Readings) -> bool:
+    return len({reading.status.digest for reading in readings.values()}) <= 1

@@ -56,14 +56,16 @@ def test_the_set_has_the_words_asked_for(
 def test_counts_of_some_words_and_how_much_there_is(backend: Cluster, one: Replica) -> None:
     # Given the first words of more
     store = one.job("some")
-    assert store.published_counts(["a"]) == (None, [None])
+    assert (store.extent(), store.read(["h1"], ["a"]).published) == (None, {})
     tally = kernel.new_tally()
     tally.add(delta.pack({"a": 2, "b": 1, "": 3}))
     store.publish("h1", tally, "state", 3, 9)
     # Expect their counts, none of others, and how many there are in all
     extent = Extent(3, 9, 3)
-    assert store.published_counts(["c", "", "a"]) == (extent, [None, 3, 2])
-    assert store.published_counts([]) == (extent, [])
+    reading = store.read(["h1"], ["c", "", "a"])
+    assert (reading.extent, reading.published) == (extent, {"": 3, "a": 2})
+    assert store.read(["h1"], top=1).published == {"": 3}
+    assert store.extent() == extent
     # If an earlier version publishes, which knows no extent; expect none
     backend.client("h1").set(JobKeys("some").published, "later")
     assert store.extent() is None

@@ -148,14 +148,3 @@ def test_lost_counts_are_told(servers: Cluster) -> None:
     assert not converged
     assert "replica h3: WRONGTYPE {lossy}:deltas:h1 is a set, not a hash. Delete this key" in told
     replicas.close()
-
-
-def test_the_verdict_does_not_contradict_the_table(servers: Cluster) -> None:
-    replicas = servers.replicas("h1")
-    spec = JobSpec("busy", "/in/*", "whitespace", "strict", 9, 1, ORIGINS, True, 1.0)
-    replicas.by_name["h1"].registry.open(spec)
-    put(servers, "busy", {"h1": {"a": 1}})
-    answer = repair_jobs(replicas, "busy")
-    assert repair_lines(answer, check=False)[-1] == "All replicas are identical."
-    answer["after"]["busy"]["h2"]["digest"] = "changed by a later commit"
-    assert "while their counts were changing" in repair_lines(answer, check=False)[-1]

@@ -6,7 +6,7 @@ is written in small batches to avoid blocking other clients.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice, repeat
 from typing import Any
 
@@ -77,21 +77,6 @@ def _note(pipe: Any, keys: JobKeys, state: str, extent: Extent) -> None:
     pipe.set(keys.published, state)
     pipe.unlink(keys.extent)  # in case it has the wrong type
     pipe.hset(keys.extent, mapping={"state": state, **extent._asdict()})
-
-
-def counts(
-    client: redis.Redis, keys: JobKeys, words: Sequence[str]
-) -> tuple[Extent | None, list[int | None]]:
-    """See ResultStore.published_counts."""
-    pipe: Any = client.pipeline(transaction=True)
-    pipe.get(keys.published)
-    pipe.hmget(keys.extent, "state", *Extent._fields)
-    if words:
-        pipe.zmscore(keys.counts, words)
-    published, (state, *numbers), *scores = pipe.execute()
-    # Older versions replace the set without updating the extent.
-    extent = Extent(*map(int, numbers)) if state is not None and state == published else None
-    return extent, [None if score is None else int(score) for row in scores for score in row]
 
 
 def read(client: redis.Redis, keys: JobKeys) -> Iterator[tuple[str, int | float]]:

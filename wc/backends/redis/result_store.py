@@ -10,8 +10,9 @@ from typing import Any
 import redis
 
 from wc.backends.api import Commit, Extent, Rejected, Unavailable
-from wc.backends.redis import increments, publication, sum_offer
+from wc.backends.redis import increments, publication, reading, sum_offer
 from wc.backends.redis.keys import JobKeys
+from wc.backends.redis.reading import Reading
 from wc.core import bitmap
 from wc.counts import compressed
 from wc.counts.kernel import Tally
@@ -158,7 +159,7 @@ class ResultStore:
         Compacted splits count as archived, even if ``note_archived`` has not recorded them.
         """
         notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
-        return max(map(_through, notes))
+        return max(map(reading.parse_through, notes))
 
     def note_archived(self, origin: str, through: int, digest: str) -> None:
         """Record that this replica's host has archived splits 1 to ``through``.
@@ -300,6 +301,18 @@ class ResultStore:
         """Return the job's totals, digests and statistics on this replica."""
         return status.parse(self._redis.fcall_ro(*self.status_call(origins)))
 
+    def read(
+        self, origins: Sequence[str], words: Sequence[str] = (), *, top: int | None = None
+    ) -> Reading:
+        """Return the job's status, splits and published counts, all as of the same moment.
+
+        Pass either the ``words`` whose published counts you need, or the number of most frequent
+        words as ``top`` (0 for all of them).
+        """
+        pipe = self._redis.pipeline(transaction=True)
+        pipe.fcall_ro(*self.status_call(origins))
+        return reading.read(pipe, self.keys, origins, words, top)
+
     def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
         """Build the FCALL arguments for wc_status."""
         keys = self.keys
@@ -332,16 +345,12 @@ class ResultStore:
         return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
 
     def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
-        keys = self.keys
         pipe = self._redis.pipeline(transaction=True)
-        pipe.hget(keys.bases, origin)
-        for key in (keys.applied(origin), keys.retracted(origin), keys.taken(origin)):
-            pipe.get(key)
+        reading.queue_dots(pipe, self.keys, origin)
         for command in more:
             pipe.execute_command(*command)
-        base, applied, retracted, excluded, *values = pipe.execute()
-        dots = DotSets(applied or b"", retracted or b"", excluded or b"", *_through(base))
-        return dots, values
+        replies = iter(pipe.execute())
+        return reading.take_dots(replies), list(replies)
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
         """Return a pair of booleans, (applied, retracted), for each split."""
@@ -431,15 +440,9 @@ class ResultStore:
 
         Return None if the result is unpublished or was published by an older version of faultline.
         """
-        return self.published_counts([])[0]
-
-    def published_counts(self, words: Sequence[str]) -> tuple[Extent | None, list[int | None]]:
-        """Look up ``words`` in the published result.
-
-        Return the result's Extent and the count of each word, both read in a single transaction.
-        The count is None for a word that has not been published.
-        """
-        return publication.counts(self._redis, self.keys, words)
+        pipe = self._redis.pipeline(transaction=True)
+        reading.queue_extent(pipe, self.keys)
+        return reading.take_extent(iter(pipe.execute()))
 
     def is_publishing(self, publisher: str) -> bool:
         """Return True if ``publisher`` is currently building a new sorted set."""
@@ -495,9 +498,3 @@ class ResultStore:
         The delay gives current readers time to finish.
         """
         sum_offer.withdraw(self._redis, self.keys.sum)
-
-
-def _through(note: bytes | None) -> tuple[int, str]:
-    """Parse a sequence number and a digest that are separated by a space."""
-    through, digest = note.decode().split() if note else ("0", NO_DIGEST)
-    return int(through), digest

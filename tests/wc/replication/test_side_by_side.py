@@ -1,0 +1,190 @@
+"""Figures that are shown together describe the same splits, however busy the workers are."""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+
+import pytest
+
+from faultline.replicas.read_repair import repair_lines
+from tests.wc.support.steps import SteppedReplicas
+from wc.backends.api import Commit
+from wc.backends.redis.result_store import ResultStore
+from wc.cli import host_status
+from wc.cli.count import count
+from wc.cli.top import top
+from wc.cli.top_groups import top_groups
+from wc.core import config
+from wc.counts import delta
+from wc.jobs.spec import JobSpec
+from wc.replication import side_by_side
+from wc.replication.merged_view import UnreadableCounts, View
+from wc.replication.repair_jobs import repair_jobs
+
+pytestmark = pytest.mark.cluster
+
+HOSTS = ("h1", "h2", "h3")
+#: Every split has "the" this many times, so a count reveals how many splits it covers.
+PER_SPLIT = 7
+SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
+_numbers = itertools.count()
+
+
+class Job:
+    """A job whose commits the test makes. ``replicas`` is the connection of a command on h1."""
+
+    def __init__(self, servers, commit="delta"):
+        name = f"side-{next(_numbers)}"
+        self.spec = JobSpec(
+            name, "/*", "whitespace", "strict", 9, 1, HOSTS, True, 1.0, commit=commit
+        )
+        self.stores = {host: ResultStore(servers.client(host), name) for host in HOSTS}
+        self.replicas = SteppedReplicas(servers, "h1")
+        self.replicas.ask_all(lambda replica: replica.registry.register([self.spec]))
+        self.store = self.replicas.by_name["h1"].job(name)
+        self._seqs = Counter()
+
+    def commit(self, origin, hosts=HOSTS):
+        self._seqs[origin] += 1
+        for host in hosts:
+            store = self.stores[host]
+            write = store.commit if self.spec.has_deltas else store.commit_increments
+            write(origin, [Commit(self._seqs[origin], "", SPLIT)], settle=False)
+
+    def keep_committing(self):
+        """Commit a split to all replicas before each of the command's round trips."""
+        self.replicas.steps.before = lambda *_: self.commit("h2")
+
+    def repair(self, *, check=False):
+        answer = repair_jobs(self.replicas, self.spec.name, check=check)
+        return answer, repair_lines(answer, check=check)
+
+
+@pytest.fixture
+def make_job(servers, monkeypatch):
+    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)
+    jobs = []
+
+    def make(**options):
+        jobs.append(job := Job(servers, **options))
+        job.commit("h1")
+        return job
+
+    yield make
+    for job in jobs:
+        job.replicas.close()
+
+
+def rows(answer, moment):
+    (by_replica,) = answer[moment].values()
+    assert set(by_replica) == set(HOSTS)
+    return list(by_replica.values())
+
+
+@pytest.mark.parametrize("check", [False, True])
+def test_each_row_counts_exactly_the_splits_that_it_lists(make_job, check):
+    job = make_job()
+    job.commit("h3", ["h3"])
+    job.keep_committing()
+    answer, _ = job.repair(check=check)
+    for row in rows(answer, "before") + rows(answer, "after"):
+        assert row["count"] == PER_SPLIT * row["splits"]
+
+
+@pytest.mark.parametrize("check", [False, True])
+def test_commits_that_never_pause_do_not_make_the_replicas_differ(make_job, check):
+    job = make_job()
+    job.keep_committing()
+    answer, lines = job.repair(check=check)
+    first, *others = rows(answer, "after")
+    assert others == [first, first]
+    assert (answer["converged"], answer["left"], answer["newer"]) == (True, 0, 2)
+    assert lines[-1].startswith("All replicas are identical, apart from 2 splits")
+    if check:
+        assert answer["missing"] == 0
+
+
+def test_new_commits_do_not_hide_a_split_that_is_still_missing(make_job):
+    job = make_job()
+    job.commit("h3", ["h1", "h2"])
+    job.keep_committing()
+    answer, lines = job.repair(check=True)
+    assert (answer["converged"], answer["newer"]) == (False, 0)
+    assert lines[-1] == "The replicas differ."
+
+
+def test_new_commits_do_not_hide_a_disputed_split(make_job):
+    job = make_job()
+    for host, store in job.stores.items():
+        store.apply("h3", [(1, delta.pack({host: 1}))])
+    job.keep_committing()
+    answer, _ = job.repair()
+    assert (answer["converged"], answer["disputed"]) == (False, [f"{job.spec.name} h3/1"])
+
+
+def test_equal_digests_with_different_counts_are_not_called_identical(make_job):
+    job = make_job(commit="fcall")
+    job.stores["h2"].increment([("the", 1)])
+    answer, lines = job.repair()
+    assert not answer["converged"]
+    assert "same splits, but their published counts differ" in lines[-1]
+
+
+@pytest.mark.parametrize("change", [{"digest": "later"}, {"count": 14}])
+def test_an_inconsistent_table_from_an_older_host_is_explained(make_job, change):
+    answer, lines = make_job().repair()
+    assert lines[-1] == "All replicas are identical."
+    rows(answer, "after")[1].update(change)
+    assert "older version" in repair_lines(answer, check=False)[-1]
+
+
+@pytest.mark.parametrize("commit", ["delta", "fcall"])
+def test_top_and_count_report_the_splits_that_they_added_up(make_job, commit):
+    job = make_job(commit=commit)
+    job.keep_committing()
+    state, _, groups = top_groups(job.store, job.spec, 1)
+    exported = state | {"words": [(words[0], number) for number, words in groups]}
+    for answer in (top(job.store, job.spec, 1), count(job.store, job.spec, ["the"]), exported):
+        assert answer["words"] == [("the", PER_SPLIT * answer["applied"])]
+
+
+def test_top_and_count_refuse_to_add_up_lost_counts(make_job, servers):
+    job = make_job()
+    job.commit("h1")
+    servers.client("h1").hdel(job.store.keys.deltas("h1"), "1")
+    with pytest.raises(UnreadableCounts, match="read-repair"):
+        top(job.store, job.spec, 1)
+    with pytest.raises(UnreadableCounts, match="read-repair"):
+        count(job.store, job.spec, ["the"])
+
+
+def test_a_sum_survives_compaction_only_if_the_base_has_no_later_splits(make_job):
+    job = make_job()
+    job.commit("h1")
+    dots = job.store.read(HOSTS).dots
+
+    def compact(through):
+        base = delta.pack({"the": PER_SPLIT * through, "end": through})
+        job.store.rebase("h1", base, through, b"", job.store.digest("h1")[1])
+        job.store.trim("h1", range(1, through + 1))
+
+    compact(2)
+    view = View(HOSTS)
+    assert view.refresh_to(job.store, dots)
+    assert view.tally.get("the") == 2 * PER_SPLIT
+    job.commit("h1")
+    compact(3)
+    assert not View(HOSTS).refresh_to(job.store, dots)
+
+
+def test_a_full_replica_still_reports_its_splits(make_job, servers):
+    job, client = make_job(), servers.client("h1")
+    host = config.load(servers.node("h1").config_path)
+    client.config_set("maxmemory", 1)
+    try:
+        state = host_status.status(host, job.replicas.by_name["h1"], job.spec.name)
+    finally:
+        client.config_set("maxmemory", 0)
+    assert state["refuses"].startswith("OOM")
+    assert state["job"]["origins"]["h1"]["applied"] == 1
