@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any, NotRequired, cast
 
 from faultline.counts import each_replica
@@ -97,6 +98,9 @@ def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]
 def with_job_state(words: Words, state: JobState | None) -> Counts:
     """Combine one replica's words with the state of the job across all replicas."""
     own = {key: value for key, value in words.items() if key != "digest"}
+    if state and state.complete and not words["complete"]:  # the replica has changed since
+        reason = f"{words.get('host', 'the replica')} to catch up"
+        state = replace(state, state="converging", waits_for=(reason,))
     if state:
         return cast(Counts, {**own, **state.figures()})
     unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}

@@ -17,7 +17,7 @@ from faultline.runs.seconds import merged, percentiles
 from faultline.wc_client.hosts import HostError, JobHosts
 from provision.connect.contract import ConnectorError
 from provision.inventory.model import Host, Inventory
-from wc.core.records import Snapshot
+from wc.core.records import JobFacts, Snapshot
 
 SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before
@@ -37,6 +37,11 @@ class Collector:
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
         self._latest: dict[str, tuple[float, Snapshot | HostError]] = {}
+        #: Each host's recent job states, with the time.monotonic() at which they arrived.
+        self._jobs = {
+            host.name: deque[tuple[float, JobFacts]](maxlen=round(SILENCE_SECONDS / SECONDS) + 1)
+            for host in inventory.hosts
+        }
         self._log: deque[str] = deque(maxlen=LINES)
         self._points: deque[dict[str, Any]] = deque(maxlen=POINTS)
         self._closed = threading.Event()
@@ -59,13 +64,20 @@ class Collector:
                 for answer in snapshot.follow(
                     self._cluster.connector(host), self.inventory, SECONDS
                 ):
-                    self._log.extend(f"{host.name} {line}" for line in answer["log"])
-                    self._latest[host.name] = time.monotonic(), answer
+                    self.receive(host.name, answer)
                 reason = "The monitoring process exited."
             except ConnectorError as error:
                 reason = str(error)
             self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
             self._closed.wait(RETRY_SECONDS)
+
+    def receive(self, host: str, answer: Snapshot) -> None:
+        """Take note of a host's newest snapshot."""
+        now = time.monotonic()
+        self._log.extend(f"{host} {line}" for line in answer["log"])
+        if job := answer["state"]["job"]:
+            self._jobs[host].append((now, job))
+        self._latest[host] = now, answer
 
     def _follow_words(self) -> None:
         """While the dashboard is open in a browser, keep the most frequent words up to date."""
@@ -89,12 +101,16 @@ class Collector:
         """
         now = time.monotonic()
         answers: dict[str, Any] = {}
+        oldest = now
         for host in self.inventory.hosts:
             pending = HostError(host.name, "Waiting for the first response.")
             last, answer = self._latest.get(host.name, (now, pending))
             if now - last > SILENCE_SECONDS:
                 answer = HostError(host.name, "The host is not responding.")
+            elif isinstance(answer, dict) and answer["state"]["job"]:
+                oldest = min(oldest, last)
             answers[host.name] = answer
+        answers = {name: self._as_of(oldest, name, answer) for name, answer in answers.items()}
         status: dict[str, Any] = dict(compose(self.inventory, answers))
         rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
         status["at"] = time.time()
@@ -105,6 +121,22 @@ class Collector:
         status["top"] = self._top if self._top.get("job") == job else None
         hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
+
+    def _as_of(self, moment: float, host: str, answer: Any) -> Any:
+        """Return a host's snapshot, with the splits that it had at ``moment`` as the earlier ones.
+
+        The other replicas are compared with those splits. If they were compared with the newest
+        ones, a replica would seem to be missing splits whenever its snapshot is late.
+        """
+        if not (isinstance(answer, dict) and (job := answer["state"]["job"]) and "dots" in job):
+            return answer
+        past = [
+            one.get("earlier_dots") or one.get("dots")
+            for at, one in list(self._jobs[host])
+            if at <= moment + SECONDS / 2 and one["name"] == job["name"]
+        ]
+        dots = past[-1] if past else dict.fromkeys(job["dots"], "")
+        return answer | {"state": answer["state"] | {"job": job | {"earlier_dots": dots}}}
 
     def _figures(self, status: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
         """Compute, store and return the next data point for the dashboard's charts.

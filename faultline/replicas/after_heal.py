@@ -4,7 +4,7 @@ import time
 
 from faultline.faults.answers import Healed
 from faultline.faults.report import FaultReport
-from faultline.jobs.state.job_state import ask, job_state, latest
+from faultline.jobs.state.job_state import ask, job_state, latest, recheck
 from faultline.wc_client.drift import missing_text
 from faultline.wc_client.hosts import JobHosts
 from provision.inventory.model import Inventory
@@ -25,6 +25,8 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
         if job and job.manual_repair and not job.ended and report.answer["healed"]:
             time.sleep(PROBE_SECONDS)
             job = job_state(job.name, ask(cluster, job.name))
+        elif job and any(job.missing.values()) and not job.needs_repair:
+            job = job_state(job.name, recheck(cluster, answers))
     if job is None:
         return
     report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}

@@ -15,22 +15,39 @@ from wc.core.records import JobFacts
 def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
     """Return how many splits each replica is missing compared with the other replicas.
 
-    Hosts running an older version do not report which splits they have, so they are left out.
+    A split also counts as missing if only its retraction is. Hosts running an older version do not
+    report which splits they have, so they are left out.
     """
     jobs = {host: job for host, job in jobs.items() if "dots" in job}
     anywhere: dict[str, int] = defaultdict(int)
     for job in jobs.values():
         # Compare with the earlier reading, so that in-flight commits do not count as missing.
-        for origin, dots in (job.get("earlier_dots") or job["dots"]).items():
-            anywhere[origin] |= _bits(dots)
+        for key, dots in (job.get("earlier_dots") or job["dots"]).items():
+            anywhere[key] |= _bits(dots)
+
+    def lacks(job: JobFacts, key: str) -> int:
+        return anywhere[key] & ~_bits(job["dots"].get(key))
+
     return {
-        host: sum((anywhere[o] & ~_bits(dots)).bit_count() for o, dots in job["dots"].items())
+        host: sum(
+            (lacks(job, o) | lacks(job, f"{o}/retracted")).bit_count() for o in job["origins"]
+        )
         for host, job in jobs.items()
     }
 
 
-def _bits(packed: str) -> int:
-    return int.from_bytes(zlib.decompress(base64.b64decode(packed)), "little")
+def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
+    """Return True if two replicas have the same splits from a host, but different digests."""
+    digests = defaultdict(set)
+    for job in jobs.values():
+        for name, origin in job["origins"].items() if "dots" in job else ():
+            splits = (_bits(job["dots"].get(key)) for key in (name, f"{name}/retracted"))
+            digests[name, *splits].add(origin.get("digest"))
+    return any(len(found) > 1 for found in digests.values())
+
+
+def _bits(packed: str | None) -> int:
+    return int.from_bytes(zlib.decompress(base64.b64decode(packed)), "little") if packed else 0
 
 
 def missing_text(splits: Mapping[str, int]) -> str:

@@ -255,8 +255,10 @@ function hasReplicas(status) {
 }
 
 function showState(status) {
-  const equal = status.converged ? "all replicas are identical" : "the replicas differ";
-  const same = status.in_step ? "the replicas are in sync" : equal;
+  const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
+  const differ = status.in_step ? "the replicas are keeping up with new splits" : "the replicas differ";
+  const unequal = isSilent ? "some replicas are unreachable" : differ;
+  const same = status.converged ? "all replicas are identical" : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));

@@ -117,13 +117,21 @@ def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> di
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
     answers = _ask(cluster, name, selected)
     state = job_state(name or latest(answers.values()), answers)
-    if state and state.needs_repair:  # check again, in case a commit was still in flight
-        answering = [host for host in selected if answers[host.name]["job"]]
-        for host, answer in _ask(cluster, name, answering).items():
-            earlier, answers[host] = answers[host]["job"], answer
-            if answer["job"] and earlier and answer["job"]["name"] == earlier["name"]:
-                answer["job"]["earlier_dots"] = earlier.get("dots", {})
-    return answers
+    return recheck(cluster, answers) if state and state.needs_repair else answers
+
+
+def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, HostState]:
+    """Ask the hosts again, to tell missing splits from commits that were still in flight.
+
+    Hosts are not read at the same moment, so a replica can seem to be behind just because it was
+    read first. A split only counts as missing if it is still absent from the second reading.
+    """
+    name, later = latest(answers.values()), dict(answers)
+    earlier = facts_of(name, answers)
+    later |= _ask(cluster, name, map(cluster.inventory.host, earlier))
+    for host, job in facts_of(name, later).items():
+        job["earlier_dots"] = earlier[host].get("dots", {})
+    return later
 
 
 def _ask(cluster: JobHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
@@ -166,7 +174,9 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
     unaware = [host for host in origins if host in answers and host not in jobs.keys() | silent]
     dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
     shed = any((job.get("outcome") or {}).get("shed") for job in jobs.values())
-    state, reasons = "incomplete" if dead or shed else "complete", []
+    # The errors are read after the totals, so a retry may have cleared them in between.
+    has_failed = dead or shed or any(origin["dead"] for origin in best.values())
+    state, reasons = "incomplete" if has_failed else "complete", []
     streams = [stream for job in jobs.values() if (stream := job.get("stream"))]
     stream = min(streams, key=lambda one: bool(one["stopped"]), default=None)
     unsent, is_revised = _not_enqueued(best), any(o.get("revision") for o in best.values())

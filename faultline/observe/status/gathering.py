@@ -7,7 +7,14 @@ from typing import Any, NotRequired, TypedDict
 
 from faultline.faults.network import reachability
 from faultline.jobs.progress import job_results, workers
-from faultline.jobs.state.job_state import StateFigures, facts_of, job_state, latest, unanswered
+from faultline.jobs.state.job_state import (
+    StateFigures,
+    facts_of,
+    job_state,
+    latest,
+    recheck,
+    unanswered,
+)
 from faultline.observe.status import snapshot
 from faultline.observe.status.error_counts import errors
 from faultline.wc_client import drift
@@ -76,7 +83,8 @@ class Status(TypedDict):
       Sentinel responds). The role is "primary", "replica" or "away", or "unknown" if no primary
       responds.
     - ``converged``: True if all replicas responded and have the same data.
-    - ``in_step``: True if the job is still counting and no replica is missing a split.
+    - ``in_step``: True if the job is still counting, no replica is missing a split, and replicas
+      with the same splits have the same digest.
     - ``faults``: the active faults.
     - ``reachability``: {source: {destination: bool}}, measured as the worker user on each reachable
       host.
@@ -103,7 +111,14 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     """Fetch the cluster's status, including the given job or the latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: snapshot.take(cluster.connector(host), inventory, job))
-    return compose(inventory, answers)
+    status = compose(inventory, answers)
+    if status["job"] and any(status["job"]["missing"].values()):
+        found = {name: one for name, one in answers.items() if not isinstance(one, HostError)}
+        states = {name: one["state"] for name, one in found.items() if name in status["replicas"]}
+        for name, state in recheck(cluster, states).items():
+            found[name]["state"] = state
+        return compose(inventory, answers)
+    return status
 
 
 def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -> Status:
@@ -164,7 +179,8 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
         # Digests cannot be compared while a job is counting, because commits arrive between reading
         # one host and the next.
         "in_step": bool(job and job["state"] in ("enqueueing", "counting"))
-        and all(replica["missing"] == 0 for replica in replicas.values()),
+        and all(replica["missing"] == 0 for replica in replicas.values())
+        and not drift.is_disputed(facts_of(newest, states)),
         "converged": len(digests) <= 1 and all(r["reachable"] for r in replicas.values()),
         # Older hosts do not report unreadable jobs.
         "unreadable": {j: w for s in states.values() for j, w in s.get("unreadable", {}).items()},

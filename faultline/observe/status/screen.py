@@ -81,14 +81,14 @@ def _replicas(status: Status) -> list[Text]:
         if replica["reachable"]:
             digest = short_digest(replica["digest"])
             memory = format_size((replica["redis"] or {}).get("memory", 0))
-            figures = [f"{replica['applied']:,}", tables.missing(replica), digest, memory]
+            figures = [tables.splits(replica), tables.missing(replica), digest, memory]
         kind = "error" if replica["reachable"] else "unreachable"
         rows.append([name, *figures, f"{kind}: {problem}" if problem else ""])
         styles.append("red" if problem else "yellow" if replica.get("missing") else "")
     lines = list(map(_line, columns(rows, "<>><><"), styles)) if status["replicas"] else []
     if servers := [f"{server['host']} {tables.role_label(server)}" for server in status["servers"]]:
         lines.append(_line(f"servers: {', '.join(servers)}"))
-    return lines + tables.raft_lines(status)
+    return lines + tables.digest_note(status) + tables.raft_lines(status)
 
 
 def _workers(status: Status) -> list[Text]:

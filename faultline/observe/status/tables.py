@@ -35,7 +35,7 @@ def render(status: Status) -> RenderableType:
     parts: list[RenderableType] = [_hosts(status)]
     if status["replicas"]:
         parts.append(_replicas(status))
-    parts += raft_lines(status)
+    parts += digest_note(status) + raft_lines(status)
     if status["servers"]:
         parts.append(_servers(status["servers"]))
     if status["repair"]:
@@ -128,12 +128,18 @@ def _replicas(status: Status) -> Table:
             name,
             f"{redis.get('version', '?')} {role}".strip(),
             format_size(redis.get("memory", 0)),
-            f"{replica['applied']:,}",
+            splits(replica),
             missing(replica),
             short_digest(replica["digest"]),
             published(replica),
         )
     return table
+
+
+def digest_note(status: Status) -> list[Text]:
+    """Explain why the digests differ, if no replica is missing a split."""
+    note = "The digests differ because new splits arrived while the hosts were read."
+    return [_text(note, "dim")] if status.get("in_step") and not status["converged"] else []
 
 
 def raft_lines(status: Status) -> list[Text]:
@@ -166,6 +172,11 @@ def _servers(servers: list[dict[str, Any]]) -> Table:
     return table
 
 
+def splits(replica: ReplicaStatus) -> str:
+    """Format a replica's number of splits, which is unknown if an error hid the job."""
+    return "?" if replica["error"] and not replica["digest"] else f"{replica['applied']:,}"
+
+
 def missing(replica: ReplicaStatus) -> str:
     return "-" if replica.get("missing") is None else f"{replica['missing']:,}"
 
@@ -189,7 +200,7 @@ def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
             if figures["dropped"]:
                 part += f", deferred {figures['dropped']:,} to later rounds"
             parts.append(part)
-    return text.append("; ".join(parts) or "nothing was missing")
+    return text.append("; ".join(parts) or "nothing copied so far")
 
 
 def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
@@ -264,8 +275,9 @@ def headline(status: Status) -> Text:
     if job["total"] is not None:
         splits = f"{job['applied']:,} of {plural(job['total'], 'split')}"
     text = _text(f"{job['name']}: {job.get('headline', job['state'])}, {splits} applied, ")
-    if status.get("in_step") or status["converged"]:
-        word = "in sync" if status.get("in_step") else "converged"
+    if status["converged"] or status.get("in_step"):
+        running = "in sync" if status["converged"] else "keeping up"
+        word = running if status.get("in_step") else "converged"
         return text.append(f"replicas {word}", style="green")
     differ = f"{format_list(silent)} unreachable" if silent else "replicas differ"
     return text.append(differ, style="yellow")

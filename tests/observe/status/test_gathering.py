@@ -113,7 +113,7 @@ def test_how_much_is_published(published: bool, extent: dict[str, int] | None, t
 @pytest.mark.parametrize(
     ("did", "text"),
     [
-        ({"h1": (0, 0, 0, 0)}, "background repair: nothing was missing"),
+        ({"h1": (0, 0, 0, 0)}, "background repair: nothing copied so far"),
         (
             {"h1": (0, 0, 0, 0), "h2": (5, 5, 1200, 0)},
             "background repair: h2 copied 1.2 kB (5 splits)",

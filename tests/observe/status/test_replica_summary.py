@@ -1,0 +1,104 @@
+"""The summary of the replicas agrees with their rows, whenever each host was read."""
+
+from __future__ import annotations
+
+import base64
+import time
+import zlib
+from io import StringIO
+from types import SimpleNamespace
+
+import pytest
+from rich.console import Console
+
+from faultline.counts.words import with_job_state
+from faultline.dashboard.collector import Collector
+from faultline.jobs.state.job_state import job_state
+from faultline.observe.status import gathering, screen, tables
+from provision.inventory.model import load
+from tests.jobs.test_job_state import answer, origin
+from tests.netns import CHECKOUT
+from wc.core import bitmap
+
+INVENTORY = load(CHECKOUT / "inventory.toml")
+HOSTS = ("h1", "h2", "h3")
+
+
+def packed(splits):
+    return base64.b64encode(zlib.compress(bitmap.bits_up_to(splits))).decode()
+
+
+def snapshot(splits, *, earlier=None, retracted=0, digest=None):
+    """Return the snapshot of a host whose replica has the first ``splits`` of 100 splits."""
+    digest = digest or f"{splits} less {retracted}"
+    job = answer(published=False, ended=False, digest=digest, created=1.0, stats={})["job"]
+    job["origins"] = {"h1": origin(100, splits, digest=digest, retracted=retracted)}
+    job["dots"] = {"h1": packed(splits)} | (
+        {"h1/retracted": packed(retracted)} if retracted else {}
+    )
+    if earlier is not None:
+        job["earlier_dots"] = {"h1": packed(earlier)}
+    empty = {key: [] for key in ("processes", "faults", "past_faults", "log")}
+    empty |= {key: {} for key in ("not_ready", "reaches", "work", "row")}
+    return empty | {"at": 0.0, "state": {"reachable": True, "job": job}}
+
+
+def shown(render, *snapshots):
+    status = gathering.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
+    Console(file=(out := StringIO()), width=200).print(render(status))
+    return out.getvalue()
+
+
+@pytest.mark.parametrize("render", [screen.render, tables.render])
+def test_replicas_are_only_in_sync_if_their_digests_are_equal(render):
+    assert "replicas in sync" in shown(render, snapshot(10), snapshot(10), snapshot(10))
+    text = shown(render, *(snapshot(splits, earlier=9) for splits in (10, 11, 12)))
+    assert "in sync" not in text
+    assert "The digests differ because new splits arrived" in text
+
+
+def test_the_same_splits_with_different_digests_are_a_real_difference():
+    text = shown(screen.render, snapshot(10), snapshot(10), snapshot(10, digest="disputed"))
+    assert "replicas differ" in text
+
+
+def test_a_missing_retraction_counts_as_a_missing_split():
+    snapshots = [snapshot(10, retracted=2), snapshot(10), snapshot(1)]
+    status = gathering.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
+    assert status["job"]["missing"] == {"h1": 0, "h2": 2, "h3": 10}
+
+
+def test_a_replica_that_was_merely_read_first_is_not_missing_splits(monkeypatch):
+    first = {"h1": snapshot(10), "h2": snapshot(20), "h3": snapshot(5)}
+    second = {"h1": snapshot(30), "h2": snapshot(31), "h3": snapshot(5)}
+    monkeypatch.setattr(gathering.snapshot, "take", lambda host, *_: first[host.name])
+    cluster = SimpleNamespace(
+        inventory=INVENTORY,
+        connector=lambda host: host,
+        on_all=lambda work, hosts=INVENTORY.hosts: {host.name: work(host) for host in hosts},
+        ask=lambda host, *_: second[host.name]["state"],
+    )
+    assert gathering.gather(cluster)["job"]["missing"] == {"h1": 0, "h2": 0, "h3": 15}
+
+
+def test_a_late_snapshot_does_not_show_as_missing_splits_on_the_dashboard(monkeypatch):
+    monkeypatch.setattr(Collector, "_follow", lambda *_: None)
+    monkeypatch.setattr(time, "monotonic", lambda: clock)
+    clock = 100.0
+    collector = Collector(INVENTORY)
+    for host, splits in (("h1", 10), ("h2", 10), ("h3", 4)):
+        collector.receive(host, snapshot(splits))
+    clock += 1
+    collector.receive("h1", snapshot(20))
+    assert collector.snapshot()["job"]["missing"] == {"h1": 0, "h2": 0, "h3": 6}
+    collector.close()
+
+
+def test_counts_from_a_replica_that_has_just_lost_splits_are_not_complete():
+    words = {"job": "books", "host": "h1", "complete": False, "applied": 5, "total": 9, "words": []}
+    counts = with_job_state(words, job_state("books", {"h1": answer()}))
+    assert (counts["complete"], counts["state"]) == (False, "converging")
+
+
+def test_a_job_is_not_complete_while_its_failed_splits_are_being_retried():
+    assert not job_state("books", {"h1": answer(h1=origin(4, 3, dead=1))}).complete
