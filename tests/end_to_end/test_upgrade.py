@@ -176,7 +176,7 @@ def test_upgrade_in_the_middle_of_a_job(
             assert answer["complete"]
             assert same(count_of(answer), texts(inputs[job]))
             assert new.json("verify", "--job", job)["verdict"] == "valid"
-        finish_tweets(new, tweets)
+        finish_tweets(new, tweets, old_tree)
         # If it is all removed, by the new version
         new.fab("destroy", "--yes")
         # Expect nothing to be left of what the old one made
@@ -192,14 +192,15 @@ def queue_more_tweets(old: TestCluster, folder: Path) -> None:
     old.fab("start-job", "--update", "--name", "tweets", "--no-wait")
 
 
-def finish_tweets(new: TestCluster, folder: Path) -> None:
+def finish_tweets(new: TestCluster, folder: Path, old_tree: Path) -> None:
     """Expect the CSV job to finish under its original rules, and to accept another file."""
     words = csv_truth.words(TWEETS) or []
+    empty_row = [] if (old_tree / "wc/text/csv_empty_rows.py").exists() else ["nan"]
     answer = new.json("start-job", "--name", "tweets", "--top", "all")
-    assert same(count_of(answer), Counter([*words * 3, "nan"]))
+    assert same(count_of(answer), Counter([*words * 3, *empty_row]))
     (folder / "3.csv").write_bytes(TWEETS)
     answer = new.json("start-job", "--update", "--name", "tweets", "--top", "all")
-    assert same(count_of(answer), Counter([*words * 4, "nan"]))
+    assert same(count_of(answer), Counter([*words * 4, *empty_row]))
     assert new.json("verify", "--job", "tweets")["verdict"] == "valid"
 
 
