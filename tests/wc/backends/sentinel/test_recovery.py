@@ -7,9 +7,11 @@ import random
 import signal
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
+import redis
 
 from tests.wc.driver.test_job import write_files
 from tests.wc.support.cluster import Node, eventually
@@ -34,6 +36,13 @@ def trio(tmp_path: Path) -> Iterator[SentinelCluster]:
 
 def cut(trio: SentinelCluster, node: Node) -> None:
     """A replica cannot log in to its primary, so it has no link to it."""
+
+    def is_up() -> bool:
+        with suppress(redis.ConnectionError):
+            return bool(trio.client(node.name).ping())
+        return False
+
+    eventually(is_up, f"{node.name} has restarted after an earlier kill")
     trio.client(node.name).config_set("masterauth", "wrong")
     trio.client(node.name).client_kill_filter(_type="master")
 
