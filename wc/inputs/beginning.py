@@ -24,6 +24,17 @@ from wc.text.charset import WIDE, extends_ascii
 SMALL_BYTES = 1 << 20
 
 _SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
+_EXPORT = "Export its text as plain text or CSV."
+
+
+def _convert(command: str) -> str:
+    return f"Convert it to CSV, for example with `{command} > FILE.csv`."
+
+
+def _with_pandas(frame: str, modules: str = "pandas") -> str:
+    return _convert(f'python -c "import sys, {modules}; {frame}.to_csv(sys.stdout, index=False)"')
+
+
 #: Signatures of unsupported formats, with their error messages. The first match wins.
 _FORMATS = tuple(
     (re.compile(start, re.DOTALL), text)
@@ -36,13 +47,49 @@ _FORMATS = tuple(
         (rb"\{\\rtf", f"is a Rich Text Format document. {_SAVE_AS_TEXT}"),
         (rb"%PDF-", "is a PDF document. Extract its text first, for example with `pdftotext`."),
         (
+            rb"PAR1\x15",
+            "is a Parquet file. " + _with_pandas("pandas.read_parquet('FILE')"),
+        ),
+        (
+            rb"ARROW1\0\0|FEA1\0\0\0\0",
+            "is an Arrow or Feather file. " + _with_pandas("pandas.read_feather('FILE')"),
+        ),
+        (
+            rb"\xff{4}...\0.\0\0\0|...\0\x10\0{5}\n\0\x0c\0",  # since and before Arrow 0.15
+            "is an Arrow stream. "
+            + _with_pandas("pyarrow.ipc.open_stream('FILE').read_pandas()", "pyarrow"),
+        ),
+        (
+            rb"ORC(\n.{1,12}|.[\0-\x08])\0",
+            "is an ORC file. " + _with_pandas("pandas.read_orc('FILE')"),
+        ),
+        (
+            rb"Obj\x01",
+            "is an Avro file. "
+            + _with_pandas(
+                "pandas.DataFrame(fastavro.reader(open('FILE', 'rb')))", "pandas, fastavro"
+            ),
+        ),
+        (
+            rb"SQLite format 3\0",
+            "is an SQLite database. "  # noqa: S608 - advice, not a query
+            + _convert("sqlite3 -csv -header FILE 'SELECT * FROM my_table'"),
+        ),
+        (
+            rb".{8}DUCK..\0{6}",
+            "is a DuckDB database. " + _convert("duckdb -csv FILE 'FROM my_table'"),
+        ),
+        (rb"\x89HDF\r\n\x1a\n", f"is an HDF5 file. {_EXPORT}"),
+        (rb"\x93NUMPY[\1-\3]\0", f"is a NumPy array. {_EXPORT}"),
+        (rb"\x80[\4\5]\x95", f"is a Python pickle. {_EXPORT}"),
+        (
             rb"7z\xbc\xaf\x27\x1c|Rar!\x1a\x07|LZIP|\x04\x22\x4d\x18|\x1f\x9d",
             "uses an unsupported compression format. Decompress it first.",
         ),
     )
 )
 #: Signatures of formats that can be mistaken for text.
-_ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh")
+_ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh", b"Obj\x01")
 
 
 def examine(
@@ -88,7 +135,7 @@ def _is_ascii_text(content: bytes) -> bool:
 def _other_format(kind: Compression, content: bytes) -> str:
     for start, text in _FORMATS:
         if start.match(content):
-            return text
+            return f"{text} Run `{kind} -d` on it first." if kind in DECOMPRESSORS else text
     if kind in DECOMPRESSORS and (inner := compression(content)) in DECOMPRESSORS:
         return f"is compressed twice. Run `{kind} -d` on it and count the resulting {inner} file."
     if 0 in content and _is_tar(content):

@@ -72,6 +72,42 @@ def test_what_is_no_text_in_utf_8(tmp_path: Path, content: bytes, reason: str, e
 
 
 @pytest.mark.parametrize(
+    ("start", "name"),
+    [  # the first bytes of files written by pyarrow, fastavro, SQLite, DuckDB, h5py and pandas
+        ("5041523115041530152e4c15061500120000", "a Parquet file"),
+        ("4152524f57310000ffffffffa8000000", "an Arrow or Feather file"),
+        ("46454131000000000100000000000000", "an Arrow or Feather file"),
+        ("ffffffffa80000001000000000000a00", "an Arrow stream"),
+        ("ac0000001000000000000a000c000600", "an Arrow stream"),
+        ("4f52430a061204080350000a120a0200", "an ORC file"),
+        ("4f52431100000a061204080350002b00", "an ORC file"),
+        ("4f626a0104146176726f2e636f646563", "an Avro file"),
+        ("53514c69746520666f726d617420330010000101", "an SQLite database"),
+        ("76a6b50d0fc1a3f64455434be703000000000000", "a DuckDB database"),
+        ("894844460d0a1a0a0000000000080800", "an HDF5 file"),
+        ("934e554d5059010076007b2764657363", "a NumPy array"),
+        ("80059507040000000000008c0670616e", "a Python pickle"),
+    ],
+)
+def test_binary_data_formats_are_named(tmp_path: Path, start: str, name: str) -> None:
+    path = tmp_path / "a"
+    for pack in (bytes, gzip.compress):
+        path.write_bytes(pack(bytes.fromhex(start)))
+        for reading in (Reading(), Reading("tweets-csv-4", "replace"), Reading(encoding="cp437")):
+            with pytest.raises(InputError, match=f"is {name}.* CSV") as caught:
+                expand(str(path), reading)
+            assert ("gzip -d" in str(caught.value)) == (pack is gzip.compress)
+
+
+@pytest.mark.parametrize(
+    "start", ["PAR1 ", "ARROW1\n", "FEA1", "ORC\n", "Obj", "SQLite format 3\n", "Mallard DUCK"]
+)
+def test_text_may_start_like_a_binary_format(tmp_path: Path, start: str) -> None:
+    (tmp_path / "a").write_text(start + RUSSIAN)
+    assert expand(f"{tmp_path}/a", Reading())
+
+
+@pytest.mark.parametrize(
     ("text", "encoding", "word"),
     [
         ("The miller says:\nmon\tcafé est très bon.\n", "cp1252", "café"),
