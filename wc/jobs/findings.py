@@ -21,17 +21,25 @@ class Findings(msgspec.Struct):
     - ``table``: a CSV file with a `text` column that is being counted as plain text, or "".
     - ``searched``: how many files have been checked for such a column.
     - ``utf16``: whether any file is UTF-16 or UTF-32.
+    - ``unclear``: for each CSV file in which two rows could be the header, their line numbers.
+    - ``unchecked``: compressed CSV files that were too large to search for empty rows at the end.
+    - ``unpacked``: how many bytes have been decompressed in search of such rows.
     """
 
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
     table: str = ""
     searched: int = 0
     utf16: bool = False
+    unclear: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
+    unchecked: set[str] = msgspec.field(default_factory=set)
+    unpacked: int = 0
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
         skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
-        return Findings(skipped, self.table if self.table in paths else "")
+        unclear = {path: lines for path, lines in self.unclear.items() if path in paths}
+        table = self.table if self.table in paths else ""
+        return Findings(skipped, table, unclear=unclear, unchecked=self.unchecked & paths)
 
     def merge(self, sent: object) -> None:
         """Add a host's findings, which are given as JSON data."""
@@ -39,3 +47,5 @@ class Findings(msgspec.Struct):
         self.skipped |= other.skipped
         self.table = self.table or other.table
         self.utf16 |= other.utf16
+        self.unclear |= other.unclear
+        self.unchecked |= other.unchecked

@@ -1,4 +1,4 @@
-"""Tell the user which rows are skipped, and when another tokenizer would suit the files."""
+"""Tell the user which rows are skipped, and when the files may not be read as intended."""
 
 from __future__ import annotations
 
@@ -18,10 +18,14 @@ class InputNotes(TypedDict, total=False):
     """Notes about a job's input. Each key is present only if there is something to report.
 
     - ``skipped_rows``: the numbers of title rows and empty rows that were ignored, by file.
+    - ``unchecked_ends``: compressed files whose empty rows, if any, are not in ``skipped_rows``.
+    - ``unclear_headers``: the line that was used as the header and another that could be, by file.
     - ``hint``: a suggestion to use a different tokenizer.
     """
 
     skipped_rows: dict[str, SkippedRows]
+    unchecked_ends: list[str]
+    unclear_headers: dict[str, tuple[int, int]]
     hint: str
 
 
@@ -34,6 +38,22 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
         listener.say(f"{printable(path)}: skipped {_describe(rows)}")
     if more := len(skipped[MAX_LISTED:]):
         listener.say(f"Title rows or empty rows were also skipped in {plural(more, 'other file')}.")
+    if unchecked := sorted(findings.unchecked):
+        notes["unchecked_ends"] = [*map(without_secret, unchecked)]
+        listener.say(
+            f"{plural(len(unchecked), 'compressed file was', 'compressed files were')} not checked "
+            "for empty rows at the end. Any such rows are skipped."
+        )
+    if unclear := sorted(findings.unclear.items()):
+        notes["unclear_headers"] = {without_secret(path): lines for path, lines in unclear}
+    for path, (used, other) in unclear[:MAX_LISTED]:
+        listener.warn(
+            f"warning: {printable(path)}: Line {used} is used as the header, but line {other} "
+            "looks like one too. If it is, the counts will be wrong. Delete the extra line and "
+            "count the file again."
+        )
+    if more := len(unclear[MAX_LISTED:]):
+        listener.warn(f"warning: The header is also unclear in {plural(more, 'other file')}.")
     if findings.table:
         notes["hint"] = (
             f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "

@@ -6,8 +6,12 @@ import gzip
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 
+from faultline.jobs.planning import input_notes
+from provision.reporting.result import Listener
+from wc.inputs.csv.csv_check import UNPACKED_BYTES
 from wc.inputs.expand import expand, expand_all
 from wc.jobs.findings import Findings
 from wc.jobs.reading import Reading
@@ -27,6 +31,28 @@ def test_skipped_rows_are_counted(
     expand(str(path), Reading("tweets-csv-4", encoding="cp1252", column="Größe"), findings)
     assert findings.skipped == {str(path): {"title_rows": 2, "empty_rows": rows}}
     assert findings.utf16 == (codec == "utf-16")
+
+
+def notes_on(pattern: str, listener: Listener) -> input_notes.InputNotes:
+    expand(pattern, Reading("tweets-csv-4"), on_host := Findings())
+    (findings := Findings()).merge(msgspec.to_builtins(on_host))
+    return input_notes.report(findings, listener)
+
+
+def test_empty_rows_in_large_compressed_files_are_not_left_unmentioned(tmp_path: Path) -> None:
+    text = b"id,text\n" + b"1,hello\n" * (UNPACKED_BYTES // 12) + b",\n,\n"
+    for name in "ab":
+        (tmp_path / name).write_bytes(gzip.compress(text, 1))
+    notes = notes_on(f"{tmp_path}/*", Listener())
+    assert [rows["empty_rows"] for rows in notes["skipped_rows"].values()] == [2]
+    assert len({*notes["skipped_rows"], *notes["unchecked_ends"]}) == 2
+
+
+def test_an_unclear_header_gets_a_warning(tmp_path: Path) -> None:
+    (tmp_path / "a").write_text("Export,text,all\n\nid,user,text\n1,ann,hi there\n")
+    notes = notes_on(f"{tmp_path}/a", listener := Listener())
+    assert notes == {"unclear_headers": {f"{tmp_path}/a": (1, 3)}}
+    assert "line 3" in listener.warnings[0]
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,9 @@ from tests.wc.support.strategies import cut
 from wc.text import tokenizers
 from wc.text.csv_empty_rows import count_empty_rows
 from wc.text.csv_header import BadRecord
-from wc.text.csv_titles import MOST_TITLES
+from wc.text.csv_titles import MOST_TITLES, find_rival
 from wc.text.tweets_csv import read_header
+from wc.verify import tweets
 
 TABLE = "id,text,user\n1,a b,ann\n"
 
@@ -79,6 +80,54 @@ def test_an_uncertain_header_is_rejected(text: str, message: str) -> None:
 )
 def test_records_are_not_skipped(text: str, expected: list[str]) -> None:
     assert words(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("table", "expected"),
+    [
+        ("Author,Type,Text\nann,text,hi there\nbob,image,a cat\n", "hi there a cat"),
+        ("Chat export\nAuthor,Type,Text\nann,text,hi there\n", "hi there"),
+        ("Author,Type,Text\nann,text,hi\nbob,text,ho\n", "hi ho"),
+        ("ID,Text,Type\n1,cat,image\n2,text,text\n", "cat text"),
+        ("Size,Type,Text\nNA,text,hi there\n20,image,cat\n", "hi there cat"),
+        ("author,type,text,\nann,text,hi there,x\n", "hi there"),
+        ("2024,type,text\nann,text,hi there\n", "hi there"),
+        ("Author,Text\nann,call\ttext\twrite\n", "call\ttext\twrite"),
+    ],
+)
+@pytest.mark.parametrize(("separator", "ending"), [(",", "\n"), (";", "\r\n")])
+def test_a_record_may_contain_the_name_of_the_column(
+    table: str, expected: str, separator: str, ending: str
+) -> None:
+    text = table.replace(",", separator).replace("\n", ending)
+    assert words(text) == expected.split(" ")
+    assert sorted(tweets.count([text], rules=4).elements()) == sorted(expected.split(" "))
+    assert not find_rival(text, read_header([text.encode()])[0], "text")
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "id,text,user\n1,a b,ann\n",
+        "id,text,2024\n1,a b,5\n",
+        "user,Text,lang\nann,a b,en\nann,c,en\n",
+        "user,name,text\nann,Ann Lee,a b\n",
+        "user;text;lang\nann;a b;en\n",
+        "user,text\nann,a b\n",
+    ],
+)
+def test_a_title_that_could_be_the_header_is_noticed(table: str) -> None:
+    text = f"Export,text,all\n{table}"
+    rival = find_rival(text, read_header([text.encode()])[0], "text")
+    assert rival
+    assert rival.line(text) == 2
+
+
+def test_the_exact_name_settles_an_unclear_header() -> None:
+    text = "Author,Type,Text\nann,text,hi\n"
+    with pytest.raises(BadRecord, match="use --column Text"):
+        words(text)
+    assert words(text, "Text") == ["hi"]
 
 
 def test_any_column_can_be_chosen() -> None:

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from wc.inputs import storage
 from wc.inputs.csv import tables
-from wc.inputs.decompress import DECOMPRESSORS, decompressed
+from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of
 from wc.jobs.findings import Findings, SkippedRows
 from wc.jobs.manifests.splits import Compression
@@ -21,6 +21,9 @@ HEADER_BYTES = 4 * csv_titles.SEARCHED + MARK_BYTES
 #: To keep planning fast, only the first files are searched for a `text` column, followed by the
 #: same number of files that are named like CSV files.
 SEARCHED_FILES = 50
+#: Reaching the end of a compressed file takes as long as counting it, so planning decompresses only
+#: this many bytes in all to look for empty rows.
+UNPACKED_BYTES = 32 << 20
 
 
 def refusal(
@@ -42,13 +45,17 @@ def refusal(
         text, is_whole = _text(content, codec), len(content) < HEADER_BYTES
         header = _header(text, reading.column, is_whole)
     end = begin = text.encode()
-    if not is_whole:  # reaching the end of a compressed file would take as long as counting it
+    if not is_whole:
         end = b"" if kind in DECOMPRESSORS else _end(path, codec)
     if header and len(content) > HEAD_BYTES and not header.titles:
         begin, is_whole = begin[:HEAD_BYTES], False  # leave the other records to the workers
     if reason := tables.refusal(begin, None if is_whole else end, reading):
         return reason
     if findings and header and skips_rows:
+        if rival := csv_titles.find_rival(text, header, reading.column):
+            findings.unclear[path] = (header.line(text), rival.line(text))
+        if not end and kind in DECOMPRESSORS:
+            end = _packed_end(path, kind, codec, findings)
         rows = SkippedRows(
             title_rows=header.titles, empty_rows=count_empty_rows(end, header.layout)
         )
@@ -95,3 +102,16 @@ def _end(path: str, codec: str) -> bytes:
             if not start or text.strip(f"{SEPARATORS} \r\n"):
                 return text.encode()
             length *= 4
+
+
+def _packed_end(path: str, kind: Compression, codec: str, findings: Findings) -> bytes:
+    """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
+    if (limit := UNPACKED_BYTES - findings.unpacked) > 0:
+        # The workers report any damage, as they do if it is further into the file.
+        with suppress(Damaged), storage.open_file(path) as file:
+            content = decompressed(file, kind).read(limit)
+            findings.unpacked += len(content)
+            if len(content) < limit:
+                return _text(content, codec).encode()
+    findings.unchecked.add(path)
+    return b""
