@@ -46,6 +46,11 @@ Break a cluster on purpose and check that its counts stay exact:
   fab heal                  reconnect the host
   fab read-repair           reconcile the replicas
 """
+#: Fabric's options for connecting and running commands, which only affect the user's own tasks.
+FOR_OWN_TASKS = (
+    "identity", "ssh-config", "connect-timeout", "command-timeout", "config", "echo", "hide", "pty",
+    "warn-only", "prompt-for-login-password", "prompt-for-passphrase", "prompt-for-sudo-password",
+)  # fmt: skip
 
 
 class Program(main.Fab):  # type: ignore[misc]
@@ -102,6 +107,7 @@ class Program(main.Fab):  # type: ignore[misc]
         for task in self.tasks:
             if task.name in COMMANDS:
                 self._pass_on_hosts(task)
+                self._warn_of_fabric_options(task)
 
     def execute(self) -> None:
         """Run faultline commands once, and user-defined tasks once per host."""
@@ -137,6 +143,12 @@ class Program(main.Fab):  # type: ignore[misc]
         if task.args[name].value is not None:
             raise ParseError(f"-H and --{name} cannot be used together.", task)
         task.args[name].value = hosts
+
+    def _warn_of_fabric_options(self, task: ParserContext) -> None:
+        for name in FOR_OWN_TASKS:
+            if self.args[name].got_value:
+                text = f"warning: Fabric's --{name} is ignored by {task.name}, a faultline command."
+                output.print_text(text, sys.stderr)
 
     def parse_cleanup(self) -> None:
         with self._usage_errors():

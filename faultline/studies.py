@@ -27,7 +27,8 @@ def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
     from faultline.experiments.commands import Plan
 
     number = units.count(1, 1000).optional("--runs", runs, 1 if quick else 3)
-    return Plan(Path(folder or ""), quick, number, units.count().option("--seed", seed))
+    order = units.count().optional("--seed", seed, 1)
+    return Plan(Path(folder or ""), quick, number, order, runs is not None, seed is not None)
 
 
 class StudyCommands(Commands):
@@ -55,7 +56,7 @@ class StudyCommands(Commands):
         *,
         quick: Quick = False,
         runs: Runs = None,
-        seed: Order = 1,
+        seed: Order = None,
         folder: Folder = "report",
     ) -> "Result[dict[str, Any]]":
         """Run an experiment that answers a lab question.
@@ -73,11 +74,17 @@ class StudyCommands(Commands):
     @own_process
     @command
     def report(
-        self, *, quick: Quick = False, runs: Runs = None, seed: Order = 1, folder: Folder = "report"
+        self,
+        *,
+        quick: Quick = False,
+        runs: Runs = None,
+        seed: Order = None,
+        folder: Folder = "report",
     ) -> "Result[Report]":
         """Run all experiments and write a report with charts.
 
-        Results that are already in the output directory are reused.
+        Results that are already in the output directory are reused, unless you ask for more --runs
+        or another --seed.
 
         Example: fab report --quick
         """
@@ -207,6 +214,8 @@ class StudyCommands(Commands):
         from faultline.grader.command import faults_to_test, grade
         from faultline.grader.grades.settings import Settings
 
+        if not self._listener.is_person:
+            self._warn_ignored("with --json", csv=csv)
         settings = Settings(
             faults=faults_to_test(lab, faults),
             runs=units.count(1, 1000).option("--runs", runs),

@@ -50,13 +50,23 @@ class Plan:
     """Options for running an experiment.
 
     ``runs`` is the number of times to measure each arm. ``seed`` determines the order in which the
-    arms run.
+    arms run. If the user chose either of them, stored results must satisfy that choice.
     """
 
     folder: Path
     quick: bool
     runs: int
     seed: int
+    chose_runs: bool = False
+    chose_seed: bool = False
+
+    def accepts(self, result: Result) -> bool:
+        """Return whether a stored result was measured at least as thoroughly as requested."""
+        return not (
+            (result.quick and not self.quick)
+            or (self.chose_runs and result.runs < self.runs)
+            or (self.chose_seed and result.seed != self.seed)
+        )
 
 
 def experiments() -> Outcome[Questions]:
@@ -137,7 +147,7 @@ def _run(
     The errors are keyed by experiment name. If an experiment has already been completed, its saved
     result is reused unless ``again`` is true.
     """
-    folder, quick, number, start = astuple(plan)
+    folder, quick, number, start, *_ = astuple(plan)
     if is_linux():
         mark_this_process()
     enter_place_of_hosts()
@@ -153,7 +163,7 @@ def _run(
                 or not result.complete
                 or result.is_withheld
                 or not answers(result, item)
-                or (result.quick and not quick)
+                or not plan.accepts(result)
             ):
                 place = f"{position}/{len(selected)} " if len(selected) > 1 else ""
                 try:

@@ -17,6 +17,7 @@ from faultline.jobs.start_job import final_words, incomplete
 from faultline.jobs.state import finding
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import max_rate, starting, summary, view
+from faultline.jobs.stream.options import TRIAL_SECONDS
 from faultline.runs import recorded
 from faultline.runs.run import SHED
 from faultline.wc_client import drift
@@ -111,7 +112,7 @@ def highest_rate(
     with JobHosts(inventory) as cluster:
         kept_up, too_much, trials = max_rate.find(cluster, request, listener)
     text = (
-        f"highest rate sustained for {max_rate.TRIAL_SECONDS:g} s: "
+        f"highest rate sustained for {TRIAL_SECONDS:g} s: "
         f"{kept_up:,.0f} files/s (fell behind at {too_much:,.0f} files/s)"
     )
     failed = (

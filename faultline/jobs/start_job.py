@@ -11,7 +11,7 @@ from threading import Thread
 from typing import Any, cast
 
 from faultline.jobs.planning import commit_variants, input_notes, revisions, submission
-from faultline.jobs.planning.specifying import JobRequest
+from faultline.jobs.planning.specifying import JobRequest, warn_of_ignored
 from faultline.jobs.progress import progress_bar
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow
@@ -92,6 +92,8 @@ def start_job(
             if request.name not in ("", job.name):
                 action += f" (a deleted job was also named {request.name})"
             listener.say(f"job {job.name}: {action}")
+            if job.attached:
+                warn_of_ignored(request, job.spec, listener.warn)
             answer = JobResult(job=job.name, attached=job.attached) | warning(job.spec, listener)
             answer |= cast(JobResult, input_notes.report(job.findings, listener))
             if not wait:

@@ -64,6 +64,13 @@ class Commands:
         require_counting(inventory := self._open())
         return inventory
 
+    def _warn_ignored(self, reason: str, **options: object) -> None:
+        """Warn about each of these options that was given. ``reason`` completes the sentence."""
+        for name, value in options.items():
+            if value is not None and value is not False:
+                option = name.strip("_").replace("_", "-")
+                self._listener.warn(f"warning: --{option} is ignored {reason}.")
+
     def _call(self, command: "Command", options: Options) -> dict[str, Any]:
         """Run a command for a Python caller and return its data. Raises Error on failure."""
         raise NotImplementedError

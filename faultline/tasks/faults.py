@@ -22,6 +22,7 @@ from faultline.tasks.lasting import lasting
 from faultline.tasks.options import DryRun, Duration, Names, Number, Text
 from provision.inventory import units
 from provision.inventory.units import listed
+from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
 
 if TYPE_CHECKING:
@@ -70,6 +71,10 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.kill import kill
 
+        if off and primary:
+            raise UsageError("--off and --primary cannot be used together. Use --host instead.")
+        if primary and not options.get("random"):
+            self._warn_ignored("with --primary", seed=options.get("seed"))
         request = FaultCall(self._open(), self._listener, for_=for_, **options)
         return kill(request, primary=primary, every=every, off=off)
 
@@ -195,6 +200,8 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.crash import crash_worker
 
+        if off:
+            self._warn_ignored("with --off", for_=options.get("for_"))
         request = FaultCall(self._open(), self._listener, **options)
         return crash_worker(request, at=at, once=once, probability=probability, off=off)
 
@@ -293,6 +300,8 @@ class FaultCommands(Commands):
         """
         from faultline.faults.kinds.disk import fill_disk
 
+        if off:
+            self._warn_ignored("with --off", seed=options.get("seed"))
         return fill_disk(FaultCall(self._open(), self._listener, for_=for_, **options), off=off)
 
     @command

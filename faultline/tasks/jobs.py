@@ -18,6 +18,7 @@ from faultline.tasks.options import (
     Text,
     Value,
 )
+from provision.inventory.model import Inventory
 from provision.inventory.units import listed
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.result import Result
@@ -156,6 +157,16 @@ class TaskOptions(TypedDict, total=False):
     encoding: Encoding
 
 
+def _warn_of_unused(
+    call: Commands, inventory: Inventory, top: Number, no_wait: bool, repair: Text
+) -> None:
+    """Warn if a job's or stream's --top or --repair can have no effect."""
+    if no_wait and top is not None and allowed.WORDS.option("--top", top):
+        call._warn_ignored("with --no-wait, which returns before the words are counted", top=top)
+    if repair == "manual" and len(inventory.replicas) == 1:
+        call._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
+
+
 class JobCommands(Commands):
     """Jobs"""
 
@@ -193,6 +204,7 @@ class JobCommands(Commands):
         inventory, listener, wait = self._open(), self._listener, not no_wait
         words = allowed.WORDS.optional("--top", top, inventory.job.top)
         inputs, name, update = listed(input, None), options.get("name"), options.get("update")
+        _warn_of_unused(self, inventory, top, no_wait, options.get("repair"))
         if input == [] and not name:
             raise UsageError("`input` is an empty list. Specify the files to count.")
         if not inputs and name is None and not (replace or update):
@@ -203,14 +215,17 @@ class JobCommands(Commands):
                 listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
             elif not options.keys() & {"split_size", "local", "commit", "encoding", "column"}:
                 request = job_request(inventory, [], **options | {"name": "sample"})
-                return start_job.start_sample(inventory, request, listener, top=words, wait=wait)
+                result = start_job.start_sample(inventory, request, listener, top=words, wait=wait)
+                if wait and words and result.answer.get("sample"):
+                    self._warn_ignored("because the sample job runs in the background", top=top)
+                return result
         request = job_request(inventory, inputs, **options)
         if replace and (update or not name or not inputs):
             raise UsageError(
                 "--replace requires --name and --input, and cannot be used with --update."
             )
         if update:
-            change = partial(revisions.update, request=request)
+            change = partial(revisions.update, request=request, warn=listener.warn)
             return revise_job.revise(inventory, change, listener, top=words, wait=wait)
         return start_job.start_job(
             inventory, request, listener, top=words, wait=wait, from_scratch=replace
@@ -255,8 +270,16 @@ class JobCommands(Commands):
             name=name, tokenizer=tokenizer,
             encoding_errors=encoding_errors, repair=repair, encoding=encoding, column=column,
         )  # fmt: skip
-        request = as_stream(inventory, job, settings)
-        if options.get("rate") == "max":
+        request, is_search = as_stream(inventory, job, settings), options.get("rate") == "max"
+        _warn_of_unused(self, inventory, top, no_wait and not is_search, repair)
+        if is_search:
+            self._warn_ignored(
+                "with --rate max, which runs temporary streams and reports only their rate",
+                name=name,
+                top=top if words else None,
+                no_wait=no_wait,
+                window=options.get("window"),
+            )
             return run_stream.highest_rate(inventory, request, self._listener)
         return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
 

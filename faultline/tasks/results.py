@@ -22,6 +22,9 @@ if TYPE_CHECKING:
     from faultline.replicas.read_repair import Repair
     from faultline.runs.record_history import Recorded
 
+#: How many words the hosts keep for each window of a stream.
+WINDOW_WORDS = 20
+
 Replicas = Annotated[Hosts, "Replicas to query, such as h1,h3 (default: the first that responds)."]
 Each = Annotated[bool, "Query every replica and show the counts side by side."]
 
@@ -137,7 +140,10 @@ class ResultCommands(Commands):
         """
         from faultline.jobs.run_stream import windows
 
-        return windows(self._open(), job or "", allowed.WORDS.optional("--limit", limit, 5))
+        words = allowed.WORDS.optional("--limit", limit, 5)
+        if WINDOW_WORDS < words < allowed.ALL_WORDS:
+            self._warn_ignored(f"beyond the {WINDOW_WORDS} words that a window keeps", limit=limit)
+        return windows(self._open(), job or "", words)
 
     @command
     def verify(

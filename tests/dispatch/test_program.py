@@ -149,3 +149,10 @@ def test_a_newcomer_is_helped(line: str, shown: str, capfd: pytest.CaptureFixtur
     assert shown in printed
     assert "STRING" not in printed
     assert " " in line or len(printed.splitlines()) <= 22
+
+
+def test_fabric_options_for_own_tasks_get_a_warning(capfd: pytest.CaptureFixture[str]) -> None:
+    program = Program(executor_class=Executor, config_class=Config)
+    program.run(["fab", "--search-root", str(CHECKOUT), "-i", "key", "experiments"])
+    (warning,) = capfd.readouterr().err.splitlines()
+    assert "--identity is ignored by experiments" in warning

@@ -110,13 +110,17 @@ def test_a_known_name_attaches_if_it_is_the_same_job(cluster: TestCluster, folde
         assert "job known: attached" in cluster.fab("start-job", *again).stdout
     for other, named in (
         (["--input", f"{folder}/b.txt"], f"{folder}/a.txt"),
-        (["--input", f"{folder}/a.txt", "--tokenizer", "letters"], "tokenizer 'whitespace'"),
+        (["--input", f"{folder}/a.txt", "--tokenizer", "letters"], "--tokenizer whitespace"),
         (["--input", f"{folder}/a.txt", "--publish", "all"], "publish auto"),
     ):
         refused = cluster.fab("start-job", "--name", "known", *other, code=2).stderr
         assert "'known' already exists with different settings" in refused
         assert named in refused
         assert "another --name" in refused
+    for mode in ((), ("--update",)):
+        existing = ("start-job", "--name", "known", *mode)
+        assert "whitespace" in cluster.fab(*existing, "--tokenizer", "letters", code=2).stderr
+        assert "--split-size is ignored" in cluster.fab(*existing, "--split-size", "1MB").stderr
     assert cluster.json("top", "--job", "known")["words"] == [["a", 2], ["b", 1]]
     # If the file has changed since, expect the old result not to pass for that of the new file
     (folder / "a.txt").write_text("a new one")

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from faultline.experiments import report
+from faultline.experiments.commands import Plan
 from faultline.experiments.figures import Result
 from faultline.experiments.model import all_experiments
 from faultline.experiments.running import answers, as_dict
@@ -47,3 +48,11 @@ def test_display_names_do_not_change_json_keys() -> None:
     result = replace(CRASHES, name="partitions", figures={"0 cuts": [1], "1 cut": [2]}, wrong=[])
     assert [row[0] for row in report.table(result)[1:]] == ["0 partitions", "1 partition"]
     assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]
+
+
+def test_a_stored_result_is_not_reused_for_more_runs_or_another_seed() -> None:
+    usual = Plan(Path(), quick=True, runs=6, seed=7)
+    assert usual.accepts(CRASHES)
+    assert not replace(usual, chose_runs=True).accepts(CRASHES)
+    assert not replace(usual, chose_seed=True).accepts(CRASHES)
+    assert Plan(Path(), True, 3, 1, chose_runs=True, chose_seed=True).accepts(CRASHES)

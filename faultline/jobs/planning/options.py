@@ -65,6 +65,12 @@ def job_request(
             '--write-quorum cannot be used with replication = "wait". In this mode, all jobs use '
             f"[workers] write_quorum from the inventory ({inventory.workers.write_quorum})."
         )
+    typed = {
+        "tokenizer": tokenizer,
+        "encoding_errors": encoding_errors,
+        "split_size": split_size,
+        "local": local,
+    }
     tokenizer = allowed.TOKENIZER.option("--tokenizer", tokenizer or defaults.tokenizer)
     if column is not None and not column.strip():
         raise UsageError(f"--column must be the name of a column, got {column!r}.")
@@ -89,6 +95,9 @@ def job_request(
         repair=repair if len(inventory.replicas) > 1 else None,  # one replica needs no repair
         encoding=None if encoding is None else encoding_option(encoding),
         column=column,
+        given=frozenset(option for option, value in typed.items() if value),
+        usual_quorum=inventory.workers.write_quorum,
+        all_workers=all_workers,
     )
 
 

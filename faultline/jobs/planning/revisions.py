@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -20,7 +20,7 @@ from faultline.jobs.planning import input_patterns
 from faultline.jobs.planning.deal_files import SIZE, Row, assign_files, files_per_split
 from faultline.jobs.planning.input_patterns import format_globs
 from faultline.jobs.planning.plan_files import plan
-from faultline.jobs.planning.specifying import JobRequest, require_same_reading
+from faultline.jobs.planning.specifying import JobRequest, require_same_options, warn_of_ignored
 from faultline.jobs.state.finding import all_origins, require
 from faultline.jobs.state.job_names import JobError
 from faultline.wc_client.hosts import Answer, JobHosts
@@ -78,7 +78,9 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
     return spec, _revise(cluster, spec, counted, retracted, {}, changes), Findings()
 
 
-def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision, Findings]:
+def update(
+    cluster: JobHosts, request: JobRequest, warn: Callable[[str], None]
+) -> tuple[JobSpec, Revision, Findings]:
     """Bring a job's counts up to date with new, changed and deleted files.
 
     No revision is created if nothing has changed.
@@ -93,7 +95,8 @@ def update(cluster: JobHosts, request: JobRequest) -> tuple[JobSpec, Revision, F
             f"The input for job {spec.name} is {format_globs(spec.input)}, not "
             f"{format_globs(request.input)}. To update the job, run the command without --input."
         )
-    require_same_reading(request, spec)
+    require_same_options(request, spec)
+    warn_of_ignored(request, spec, warn)
     findings = Findings()
     counted, retracted, added, changes = _compare(cluster, spec, findings)
     older = [host for host, answer in counted.items() if "reads_utf16" not in answer]

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import shlex
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -46,7 +46,7 @@ LOCAL_BYTES, LOCAL_MEMORY_SHARE = 3072 * MIB, 0.25
 START_DELAY, START_DELAY_PER_INPUT = 2.0, 20e-6
 
 
-@dataclass(frozen=True)
+@dataclasses.dataclass(frozen=True)
 class JobRequest:
     """The validated options for a job.
 
@@ -64,6 +64,8 @@ class JobRequest:
     - ``repair``: "auto", "manual", or None for the default.
     - ``encoding`` and ``column``: see wc/jobs/reading.py. None if the option was not given.
     - ``utf16``: True if planning found UTF-16 or UTF-32 files.
+    - ``given``: which of tokenizer, encoding_errors, split_size and local the user specified.
+    - ``usual_quorum`` and ``all_workers``: what a ``write_quorum`` or ``workers`` of 0 stands for.
     """
 
     input: str
@@ -86,6 +88,9 @@ class JobRequest:
     encoding: str | None = None
     column: str | None = None
     utf16: bool = False
+    given: frozenset[str] = frozenset()
+    usual_quorum: int = 0
+    all_workers: int = 0
 
     @property
     def rules(self) -> int:
@@ -106,49 +111,84 @@ def require_valid_name(name: str) -> None:
         )
 
 
-def _reading_differences(spec: JobSpec, encoding: str | None, column: str | None) -> list[str]:
-    options = (("--encoding", encoding, spec.encoding), ("--column", column, spec.column))
-    return [
-        f"{option} {shlex.quote(existing or 'utf-8')}"
+def _conflicts(request: JobRequest, spec: JobSpec) -> list[str]:
+    """Return an existing job's settings that contradict the options given in the request."""
+
+    def if_given(name: str) -> object:
+        return getattr(request, name) if name in request.given else None
+
+    shown: dict[object, str] = {
+        "": "utf-8",
+        0: "all",
+        option_values.DEFAULT_PUBLISHED_WORDS: "auto",
+    }
+    options = (
+        ("--tokenizer", if_given("tokenizer"), spec.tokenizer),
+        ("--encoding-errors", if_given("encoding_errors"), spec.errors),
+        ("--encoding", request.encoding, spec.encoding),
+        ("--column", request.column, spec.column),
+        ("--publish", request.publish, spec.publish),
+        ("--commit", request.commit, spec.commit),
+        ("--repair", request.repair, "manual" if spec.manual_repair else "auto"),
+        ("--write-quorum", request.write_quorum or None, spec.write_quorum or request.usual_quorum),
+    )
+    conflicts = [
+        f"{option} {shlex.quote(shown.get(existing, str(existing)))}"
         for option, requested, existing in options
         if requested not in (None, existing)
     ]
+    if "local" in request.given and spec.shared:
+        conflicts.append("shared files instead of --local")
+    return conflicts
 
 
-def require_same_reading(request: JobRequest, spec: JobSpec) -> None:
-    """Raise JobError if the request tries to change an existing job's --encoding or --column."""
-    if differences := _reading_differences(spec, request.encoding, request.column):
+def _has_other_workers(request: JobRequest, spec: JobSpec) -> bool:
+    return request.workers not in (0, len(spec.workers) or request.all_workers)
+
+
+def require_same_options(request: JobRequest, spec: JobSpec) -> None:
+    """Raise JobError if the request tries to change how an existing job counts or stores words."""
+    conflicts = _conflicts(request, spec)
+    if not conflicts and request.column and not spec.reading.is_csv:
+        conflicts = [f"--tokenizer {spec.tokenizer} and no --column"]
+    if conflicts:
         raise JobError(
-            f"Job {spec.name!r} uses {' and '.join(differences)}, which cannot be changed. To "
+            f"Job {spec.name!r} uses {' and '.join(conflicts)}, which cannot be changed. To "
             "recount from scratch with other options, use --replace with --name and --input."
         )
+
+
+def warn_of_ignored(request: JobRequest, spec: JobSpec, warn: Callable[[str], None]) -> None:
+    """Warn about the options that an existing job does not follow, but that only affect speed."""
+    size = request.split_size if "split_size" in request.given else "auto"
+    for option, differs in (
+        ("--split-size", size not in ("auto", spec.split_bytes)),
+        ("--no-speculation", spec.speculate and not request.speculate),
+        ("--workers", _has_other_workers(request, spec)),
+    ):
+        if differs:
+            warn(
+                f"warning: {option} is ignored, because job {spec.name} keeps the settings that "
+                "it started with."
+            )
 
 
 def require_same(request: JobRequest, spec: JobSpec) -> None:
     """Raise JobError if an existing job's settings conflict with the request."""
     if not request.input:
-        require_same_reading(request, spec)
+        require_same_options(request, spec)
         return
-    differences = [
-        f"{key} {input_patterns.format_globs(existing)!r}"
-        for key, requested, existing in (
-            ("input", request.input, spec.input),
-            ("tokenizer", request.tokenizer, spec.tokenizer),
-            ("errors", request.encoding_errors, spec.errors),
-        )
-        if existing != requested
-        and not (key == "input" and input_patterns.is_same(existing, requested))
-    ]
-    differences += _reading_differences(spec, request.reading.encoding, request.reading.column)
-    if request.workers not in (0, len(spec.workers)):
+    differences = []
+    if not input_patterns.is_same(spec.input, request.input):
+        differences.append(f"input {input_patterns.format_globs(spec.input)!r}")
+    # With --input, the request describes a whole job, so the defaults for reading apply too.
+    reading, given = request.reading, request.given | {"tokenizer", "encoding_errors"}
+    whole = dataclasses.replace(
+        request, given=given, encoding=reading.encoding, column=reading.column
+    )
+    differences += _conflicts(whole, spec)
+    if _has_other_workers(request, spec):
         differences.append(f"--workers {len(spec.workers) or 'all'}")
-    if request.publish not in (None, spec.publish):
-        words = {0: "all", option_values.DEFAULT_PUBLISHED_WORDS: "auto"}
-        differences.append(f"publish {words.get(spec.publish, spec.publish)}")
-    if request.commit not in (None, spec.commit):
-        differences.append(f"--commit {spec.commit}")
-    if request.repair not in (None, repair := "manual" if spec.manual_repair else "auto"):
-        differences.append(f"--repair {repair}")
     # A reduce request may be checked before the name of its map job is known.
     if request.tasks and not (
         spec.tasks

@@ -18,7 +18,7 @@ from faultline.jobs.progress.job_progress import follow
 from faultline.jobs.state import job_list
 from faultline.jobs.state.job_names import JobError
 from faultline.jobs.stream import summary
-from faultline.jobs.stream.options import rescheduled
+from faultline.jobs.stream.options import TRIAL_SECONDS, rescheduled
 from faultline.jobs.stream.starting import start
 from faultline.jobs.stream.view import in_ms
 from faultline.runs import recorded
@@ -27,9 +27,9 @@ from faultline.wc_client.hosts import JobHosts
 from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener
 
-#: The length of each trial, the initial rate in files per second, and the ratio between the upper
-#: and lower bounds at which the search stops.
-TRIAL_SECONDS, FIRST_RATE, PRECISION = 5.0, 500.0, 1.1
+#: The initial rate in files per second, and the ratio between the upper and lower bounds at which
+#: the search stops.
+FIRST_RATE, PRECISION = 500.0, 1.1
 #: The backlog allowed at the end of a trial, in seconds' worth of input.
 LAG_SECONDS = 0.25
 

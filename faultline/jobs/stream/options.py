@@ -22,6 +22,8 @@ RATE = number(0.001, 1_000_000)
 DURATION = duration(0.1, 7 * 86400)
 #: The default duration of a looping stream, in seconds.
 LOOP_SECONDS = 600.0
+#: How long `--rate max` tries each rate, in seconds.
+TRIAL_SECONDS = 5.0
 WINDOW = duration(0.1)
 POLICY = one_of(*POLICIES)
 #: The limit on inputs in flight across all hosts.
@@ -79,6 +81,15 @@ def stream_options(
     if seed is not None and not poisson:
         raise UsageError("--seed requires --poisson, because only Poisson schedules are random.")
     length = DURATION.optional("--duration", duration, LOOP_SECONDS if loop else 0.0)
+    if rate == "max" and policy in ("shed", "scale"):
+        raise UsageError(
+            f"--policy {policy} cannot be used with --rate max. Choose a fixed --rate."
+        )
+    if rate == "max" and duration is not None and length != TRIAL_SECONDS:
+        raise UsageError(
+            f"--duration cannot be used with --rate max, which tries each rate for "
+            f"{TRIAL_SECONDS:g} s. To try a rate for longer, pass it to --rate."
+        )
     if max(first, last) * length > MAX_INPUTS:
         raise UsageError(
             f"This stream would send up to {max(first, last) * length:,.0f} files, but the limit "

@@ -35,6 +35,8 @@ def test_the_same_chance_again() -> None:
         ({"rate": "20", "seed": "7"}, "--seed requires --poisson"),
         ({"rate": "20", "policy": "drop"}, "block, shed, scale, got 'drop'"),
         ({"rate": "100000", "duration": "1h"}, "360,000,000 files"),
+        ({"rate": "max", "policy": "scale"}, "--policy scale cannot be used with --rate max"),
+        ({"rate": "max", "duration": "1m"}, "--duration cannot be used with --rate max"),
         ({"watch": "/new", "loop": True}, "--watch sends files as they arrive"),
         ({"watch": "/new", "policy": "shed"}, "--policy shed cannot be used with --watch"),
         ({"watch": "s3://new"}, "directory on the hosts, got the URL s3://new"),

@@ -1,0 +1,116 @@
+"""An option either takes effect, is refused or gets a warning."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import toml
+
+from faultline.api import COMMANDS
+from faultline.dispatch.command_line import parse
+from faultline.jobs.planning.options import job_request
+from faultline.jobs.planning.specifying import JobRequest, require_same, warn_of_ignored
+from faultline.jobs.state.job_names import JobError
+from faultline.tasks.command import Commands
+from provision.inventory.model import Inventory, load
+from provision.reporting.exit_codes import UsageError
+from provision.reporting.result import Listener
+from wc.jobs.spec import JobSpec
+
+HOSTS = ("h1", "h2", "h3")
+SPEC = JobSpec("j", "/in/*", "whitespace", "strict", 1000, 1, HOSTS, True, 1.0, publish=100_000)
+
+
+@pytest.fixture
+def inventory(tmp_path: Path) -> Inventory:
+    settings = {
+        "cluster": {"name": "lab", "connection": "ssh", "known_hosts": "known_hosts"},
+        "workers": {"per_host": 2, "write_quorum": 1},
+        "job": {"shared_files": True},
+        "hosts": [{"name": name, "address": f"198.18.0.{name[1]}"} for name in HOSTS],
+    }
+    (tmp_path / "known_hosts").touch()
+    (tmp_path / "inventory.toml").write_text(toml.dumps(settings))
+    return load(tmp_path / "inventory.toml")
+
+
+def warnings_of(request: JobRequest, spec: JobSpec) -> list[str]:
+    require_same(request, spec)
+    warn_of_ignored(request, spec, (listener := Listener()).warn)
+    return listener.warnings
+
+
+@pytest.mark.parametrize("inputs", [[], ["/in/*"]])
+@pytest.mark.parametrize(
+    ("options", "setting"),
+    [
+        ({"tokenizer": "letters"}, "--tokenizer whitespace"),
+        ({"encoding_errors": "replace"}, "--encoding-errors strict"),
+        ({"publish": "all"}, "--publish auto"),
+        ({"repair": "manual"}, "--repair auto"),
+        ({"write_quorum": 3}, "--write-quorum 1"),
+        ({"local": True}, "shared files"),
+    ],
+)
+def test_an_existing_job_refuses_other_settings(
+    inventory: Inventory, inputs: list[str], options: dict[str, Any], setting: str
+) -> None:
+    with pytest.raises(JobError, match=setting):
+        require_same(job_request(inventory, inputs, name="j", **options), SPEC)
+
+
+def test_a_job_of_plain_text_has_no_column(inventory: Inventory) -> None:
+    with pytest.raises(JobError, match="no --column"):
+        require_same(job_request(inventory, [], name="j", column="text"), SPEC)
+
+
+def test_an_existing_job_warns_of_options_that_only_affect_speed(inventory: Inventory) -> None:
+    request = job_request(inventory, [], name="j", split_size="1MB", no_speculation=True, workers=1)
+    options = [warning.split()[1] for warning in warnings_of(request, SPEC)]
+    assert options == ["--split-size", "--no-speculation", "--workers"]
+
+
+def test_an_existing_job_accepts_its_own_settings(inventory: Inventory) -> None:
+    spec = replace(SPEC, tokenizer="letters", errors="replace")
+    assert not warnings_of(job_request(inventory, [], name="j"), spec)
+    same = job_request(
+        inventory, ["/in/*"], name="j", tokenizer="letters", encoding_errors="replace",
+        split_size=1000, write_quorum=1, workers=6, publish="auto", commit="delta", repair="auto",
+    )  # fmt: skip
+    assert not warnings_of(same, spec)
+
+
+@pytest.mark.parametrize(
+    ("line", "operation", "ignored"),
+    [
+        ("start-job --name j --no-wait --top 3", "jobs.start_job.start_job", "--top"),
+        ("start-job --name j --no-wait --top 0", "jobs.start_job.start_job", ""),
+        ("stream --input /a --rate 1 --no-wait --top 3", "jobs.run_stream.stream", "--top"),
+        (
+            "stream --input /a --rate max --loop --name j --top 3 --no-wait --window 1",
+            "jobs.run_stream.highest_rate",
+            "--name --top --no-wait --window",
+        ),
+        ("windows --limit 21", "jobs.run_stream.windows", "--limit"),
+        ("kill-redis --primary --seed 1", "faults.kinds.kill.kill", "--seed"),
+        ("crash-worker --off --for 5", "faults.kinds.crash.crash_worker", "--for"),
+        ("fill-disk --off --seed 1", "faults.kinds.disk.fill_disk", "--seed"),
+        ("grade a --csv", "grader.command.grade", "--csv"),
+    ],
+)
+def test_harmless_options_without_effect_get_a_warning(
+    inventory: Inventory, monkeypatch: pytest.MonkeyPatch, line: str, operation: str, ignored: str
+) -> None:
+    monkeypatch.setattr(Commands, "_open", lambda _: inventory)
+    monkeypatch.setattr(f"faultline.{operation}", lambda *_, **__: None)
+    command, options = parse(line.split(), COMMANDS)
+    command.run(None, command.checked(options), listener := Listener())
+    assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
+
+
+def test_repeated_kills_cannot_be_ended_for_the_primary_alone() -> None:
+    with pytest.raises(UsageError, match="--off and --primary"):
+        COMMANDS["kill-redis"].run(None, {"off": True, "primary": True}, Listener())
