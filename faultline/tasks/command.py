@@ -94,7 +94,8 @@ class Command:
     """A command's name, help text and implementation.
 
     The `own_process` and `no_cluster` fields are set by the decorators of the same name. If the
-    command is an alias, `preset` holds the fixed options to pass to the original command.
+    command is an alias, `preset` holds the fixed options to pass to the original command, and
+    `hidden` names the options that never apply to the alias.
     """
 
     body: Callable[..., AnyResult]
@@ -103,6 +104,7 @@ class Command:
     preset: Options = field(default_factory=dict)
     own_process: bool = False
     no_cluster: bool = False
+    hidden: tuple[str, ...] = ()
 
     @cached_property
     def parameters(self) -> dict[str, inspect.Parameter]:
@@ -114,7 +116,7 @@ class Command:
                 default = False if kind.__origin__ is bool else None
                 by_name = inspect.Parameter.KEYWORD_ONLY
                 found.append(inspect.Parameter(name, by_name, default=default, annotation=kind))
-        return {one.name: one for one in found if one.name not in self.preset}
+        return {one.name: one for one in found if one.name not in (*self.preset, *self.hidden)}
 
     def checked(self, options: Options) -> Options:
         """Normalize the options and drop unset ones. Raises UsageError for invalid options."""
@@ -169,8 +171,13 @@ def command(body: Callable[Concatenate[Any, P], Result[A]]) -> Callable[Concaten
     return method
 
 
+#: The options that only work with one kind of process.
+_ONLY_FOR = {"worker": "worker", "primary": "redis", "every": "redis", "off": "redis"}
+
+
 def alias(method: F, name: str, *, process: str, example: str) -> F:
     """Declare a shorthand for calling `method` with `--process PROCESS`."""
+    hidden = tuple(option for option, owner in _ONLY_FOR.items() if owner != process)
     original: Command = method.command  # type: ignore[attr-defined]
     description = inspect.cleandoc(original.doc).rpartition("Example:")[0]
     heading = f"Alias for `{original.name} --process {process}`."
@@ -184,7 +191,11 @@ def alias(method: F, name: str, *, process: str, example: str) -> F:
         return method(self, process=process, **options)
 
     short.__name__, short.__doc__ = name.replace("-", "_"), doc
-    short.command = replace(original, name=name, doc=doc, preset={"process": process})  # type: ignore[attr-defined]
+    declared = replace(original, name=name, doc=doc, preset={"process": process}, hidden=hidden)
+    short.command = declared  # type: ignore[attr-defined]
+    signature = inspect.signature(method)
+    offered = [one for one in signature.parameters.values() if one.name not in hidden]
+    short.__signature__ = signature.replace(parameters=offered)  # type: ignore[attr-defined]
     return cast(F, short)
 
 

@@ -156,3 +156,27 @@ def test_fabric_options_for_own_tasks_get_a_warning(capfd: pytest.CaptureFixture
     program.run(["fab", "--search-root", str(CHECKOUT), "-i", "key", "experiments"])
     (warning,) = capfd.readouterr().err.splitlines()
     assert "--identity is ignored by experiments" in warning
+
+
+@pytest.mark.parametrize(
+    ("name", "offered"),
+    [
+        ("kill-worker", {"--worker"}),
+        ("kill-driver", set()),
+        ("kill-redis", {"--primary", "--every", "--off"}),
+        ("stop-redis", set()),
+        ("start-redis", set()),
+    ],
+)
+def test_an_alias_offers_only_the_options_for_its_process(
+    name: str, offered: set[str], capfd: pytest.CaptureFixture[str]
+) -> None:
+    program = Program(executor_class=Executor, config_class=Config)
+    for words in (["--help", name], ["--complete", "--", "fab", name, "-"]):
+        with pytest.raises(SystemExit):
+            program.run(["fab", "--search-root", str(CHECKOUT), *words])
+        shown = set(re.findall(r"^ *(--[\w-]+)", capfd.readouterr().out, re.MULTILINE))
+        assert shown & {"--host", "--worker", "--primary", "--every", "--off"} == {
+            "--host",
+            *offered,
+        }

@@ -111,7 +111,7 @@ def test_a_short_command_is_its_long_form(name: str) -> None:
     verb, process = name.split("-")
     short, long = CoreCluster.commands()[name], CoreCluster.commands()[verb]
     assert (short.body, short.preset) == (long.body, {"process": process})
-    assert {*short.parameters, "process"} == {*long.parameters}
+    assert {*short.parameters, "process"} == {*long.parameters} - {*short.hidden}
     assert short.doc.startswith(f"Alias for `{verb} --process {process}`.")
 
 
