@@ -19,6 +19,10 @@ from faultline.grader.sandbox.task import NO_FAULTS, Outcome
 from provision.reporting.formats import sentence
 
 Expected = Mapping[str, Counter[str]]
+MAY_STALL = (
+    "The server may be to blame, because Valkey 9 can leave a pipeline or transaction unanswered "
+    "after the grader pauses writes. Put Redis first on your PATH and grade again."
+)
 
 
 class Run(Protocol):
@@ -61,6 +65,10 @@ class BaselineChecker:
         A mistake in `MyRedis.top()` fails only the "words" test, so that it is penalized once.
         """
         verdict, words = self._judge_counts(expected, fault, outcome, run)
+        # Only fault tests pause writes, and a stall cannot make a correct submission count twice.
+        is_high = any(found > right for right, found in verdict.words.values())
+        if verdict.result == "wrong" and outcome.may_stall and not (fault in NO_FAULTS or is_high):
+            verdict = replace(verdict, result="unknown", cause=f"{verdict.cause} {MAY_STALL}")
         if outcome.top_error and outcome.counts:
             cause = f"{words.cause} {sentence(outcome.top_error)}".strip()
             words = replace(words, result="wrong", cause=cause)

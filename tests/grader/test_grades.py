@@ -10,6 +10,8 @@ import pytest
 
 from faultline.grader.grades import table
 from faultline.grader.grades.common_failure import common_failure
+from faultline.grader.grades.course import caveats
+from faultline.grader.grades.feedback import feedback
 from faultline.grader.grades.points import read_points
 from faultline.grader.grades.records import RUNS, Store
 from faultline.grader.grades.settings import GRADES, Settings
@@ -79,6 +81,21 @@ def test_runs_of_the_released_version(tmp_path: Path) -> None:
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
     assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
     assert not store.record(Submission("ada", digest="1")).runs
+
+
+def test_results_of_other_versions_are_named(tmp_path: Path) -> None:
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
+    store.record(Submission("ben"))
+    store.add(run("ben", "none", 1))
+    (caveat,) = caveats(store.shown(), tmp_path)
+    assert "another version of faultline for ada." in caveat
+
+
+def test_keep_client_says_that_top_is_not_checked(tmp_path: Path) -> None:
+    record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))
+    assert "top() was not checked" in feedback(record, {})
+    assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
 
 
 def test_a_longer_time_limit_repeats_what_it_may_change(tmp_path: Path) -> None:

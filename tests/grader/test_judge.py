@@ -129,6 +129,20 @@ def test_what_nobody_can_tell() -> None:
     assert verdict(RIGHT, broken=["2.0 s: worker 12 killed", MISSED_COMMIT]).result == "unknown"
 
 
+@pytest.mark.parametrize(
+    ("fault", "extra", "result"),
+    [("crash", 0, "unknown"), ("crash", 1, "wrong"), ("none", 0, "wrong")],
+)
+def test_a_failure_that_the_server_may_have_caused_is_unknown(
+    fault: str, extra: int, result: str
+) -> None:
+    fault_free = Outcome("", 1.0, counts=RIGHT, complete=True)
+    counts = {word: count + extra for word, count in RIGHT.items()}
+    outcome = Outcome("The run timed out.", 60.0, counts=counts, complete=True, may_stall=True)
+    run, _ = BaselineChecker().judge(FILES, fault, outcome, lambda doubled: fault_free)
+    assert (run.result, "Valkey 9" in run.cause) == (result, result == "unknown")
+
+
 def test_a_broken_top_fails_only_the_words_test() -> None:
     outcome = Outcome("", 1.0, counts=RIGHT, complete=True, top_error="top() returned a str.")
     run, words = BaselineChecker().judge(FILES, "crash", outcome, lambda doubled: outcome)

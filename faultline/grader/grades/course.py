@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -11,12 +11,12 @@ from faultline.grader.environment import prepare
 from faultline.grader.grades import table
 from faultline.grader.grades.batch import grade_all
 from faultline.grader.grades.printed import Grades, Progress
-from faultline.grader.grades.records import GradeRecord, Store
-from faultline.grader.grades.settings import Settings
+from faultline.grader.grades.records import GradeRecord, Store, grader_version
+from faultline.grader.grades.settings import GRADES, Settings
 from faultline.grader.grading import Data, GradedRun
 from faultline.grader.intake.submissions import find
 from faultline.grader.tweets import make_data
-from provision.reporting.formats import plural
+from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Result
 
 
@@ -63,7 +63,20 @@ def grade_folder(
             grade_all(submissions, store, data, environment, jobs, show, each)
     names = {record.submission for record in records}
     rows = [row for row in table.rows(store.shown(), points) if row["submission"] in names]
-    return progress.end(records, rows)
+    return progress.end(records, rows, caveats(store.shown(), output))
+
+
+def caveats(records: Sequence[GradeRecord], output: Path) -> list[str]:
+    """Return what an instructor should know before relying on the grades in ``records``."""
+    texts = []
+    if any(record.settings.keep_client for record in records):
+        texts.append("With --keep-client, the words test does not check MyRedis.top().")
+    if older := [one.submission for one in records if one.runs and one.grader != grader_version()]:
+        texts.append(
+            f"{output / GRADES} includes results from another version of faultline for "
+            f"{format_list(older)}. To regrade everything with this version, use a new --output."
+        )
+    return texts
 
 
 def _make_data(folder: Path) -> str:

@@ -44,7 +44,8 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
     for name, result in record.results.items():
         won = f", {of_each[name]} of {points[name]:g} points" if name in points else ""
         if name == WORDS:
-            yield f"- {name} ({WORDS_QUESTION}): **{result}**{won}"
+            top = "; top() was not checked" if record.settings.keep_client else ", and top() works"
+            yield f"- {name} ({WORDS_QUESTION}{top}): **{result}**{won}"
         else:
             yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
     if points:

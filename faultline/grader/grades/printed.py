@@ -32,12 +32,14 @@ class Grades(TypedDict):
     - ``submissions``: the rows of grades.csv.
     - ``versions``: the versions of Python, its packages and Redis.
     - ``common_failure``: a warning if most submissions raised the same exception, otherwise "".
+    - ``caveats``: warnings about checks that were skipped, and results from other versions.
     """
 
     runs: list[dict[str, Any]]
     submissions: Sequence[Mapping[str, Any]]
     versions: str
     common_failure: str
+    caveats: list[str]
 
 
 class Progress:
@@ -85,7 +87,7 @@ class Progress:
                 self.listener.say(f"{record.submission} (words): {words.result}. {cause}")
 
     def end(
-        self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]]
+        self, records: Sequence[GradeRecord], rows: Sequence[Mapping[str, Any]], caveats: list[str]
     ) -> Result[Grades]:
         """Build the command's final result from the records and the ``rows`` of grades.csv."""
         common = common_failure(records)
@@ -94,7 +96,10 @@ class Progress:
             submissions=rows,
             versions=records[0].settings.versions,
             common_failure=common,
+            caveats=caveats,
         )
+        for caveat in caveats:
+            self.listener.warn(f"warning: {caveat}")
         table = _table(records, self._points) if len(records) > 1 or self._points else ()
         text = chain([common] if common else [], table)
         others = {one.submission: one.overall for one in records if one.overall != "correct"}

@@ -7,9 +7,11 @@ in the output directory are generated from it.
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
+from functools import cache
 from pathlib import Path
 from typing import Any, Literal
 
@@ -27,15 +29,26 @@ RUNS = "runs.jsonl"
 Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 
 
+@cache
+def grader_version() -> str:
+    """Return a hash of the grader's code, which changes more often than faultline's version."""
+    files = sorted(Path(__file__).parents[1].rglob("*.py"))
+    return hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()[:16]
+
+
 @dataclass
 class GradeRecord:
-    """A submission's runs, or the ``reason`` why it could not be graded."""
+    """A submission's runs, or the ``reason`` why it could not be graded.
+
+    ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
+    """
 
     settings: Settings
     submission: str
     digest: str
     reason: str = ""
     runs: list[GradedRun] = field(default_factory=list)
+    grader: str = ""
 
     def under(self, fault: str) -> list[GradedRun]:
         return [run for run in self.runs if run.fault == fault]
@@ -179,10 +192,8 @@ class Store:
 
     def begin(self, submission: Submission) -> GradeRecord:
         """Start a new, empty record for a submission."""
-        names = ("digest", "reason")
-        self._save(
-            {"submission": submission.name, **{name: getattr(submission, name) for name in names}}
-        )
+        facts = {"digest": submission.digest, "reason": submission.reason}
+        self._save({"submission": submission.name, **facts, "grader": grader_version()})
         return self._histories[submission.name][-1]
 
     def add(self, run: GradedRun) -> None:

@@ -60,6 +60,7 @@ class Sandbox:
     def run(self) -> Outcome:
         self._redis.start()
         self._redis.serve()
+        may_stall = self._redis.stalls_pipelines() and submission.uses_pipelines()
         library_error = library.load(self._redis.client, submission.HOME)
         self._redis.client.config_resetstat()  # from here on, any errors come from the submission
         began = time.monotonic()
@@ -115,6 +116,7 @@ class Sandbox:
             abandoned=self._nemesis.abandoned,
             top_error=self._report(submission.TOP_REPORT),
             client_duties=self._client_duties,
+            may_stall=may_stall,
         )
 
     def _report(self, path: str) -> str:

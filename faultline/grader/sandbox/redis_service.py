@@ -80,6 +80,10 @@ class RedisService:
         retry = Retry(NoBackoff(), 1, (ConnectionError,))
         self.client: Any = Redis(protocol=2, socket_timeout=TIMEOUT_SECONDS, retry=retry)
 
+    def stalls_pipelines(self) -> bool:
+        """Return whether this server can leave a pipeline unanswered after CLIENT PAUSE."""
+        return int(str(self.client.info("server").get("valkey_version", 0)).split(".")[0]) >= 9
+
     def checkpoint(self) -> float:
         """Return the Unix time of the last checkpoint, or 0.0 if there is none."""
         dump = FOLDER / "dump.rdb"

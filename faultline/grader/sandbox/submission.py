@@ -77,6 +77,12 @@ def client_duties(task: Task) -> list[str]:
     return [duty for duty, pattern in CLIENT_DUTIES.items() if re.search(pattern, code)]
 
 
+def uses_pipelines() -> bool:
+    """Return whether the submission's code may send several commands to Redis at once."""
+    files = (path for path in HOME.rglob("*.py") if path.is_file() and not path.is_symlink())
+    return any(re.search(rb"\.(pipeline|transaction)\b", path.read_bytes()) for path in files)
+
+
 def _files(task: Task) -> list[Path]:
     return sorted(filter(Path.is_file, map(Path, glob.iglob(task.data, recursive=True))))
 

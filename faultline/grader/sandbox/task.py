@@ -15,7 +15,7 @@ FAULTS = {
 #: The entries in FAULTS that do not inject a fault.
 NO_FAULTS = ("none", "one-worker")
 #: The name and description of the tokenization test, which is reported alongside the fault tests.
-WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count, and top() works"
+WORDS, WORDS_QUESTION = "words", "the fault-free result matches the serial count"
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
@@ -94,6 +94,7 @@ class Outcome:
     - ``abandoned``: the number of workers that the grader killed while they held an entry.
     - ``top_error``: what is wrong with `MyRedis.top()`, which affects only the "words" test.
     - ``client_duties``: what the submission's client.py may be needed for, if it was not run.
+    - ``may_stall``: whether the server may have left the submission's pipelines unanswered.
     """
 
     ended: str
@@ -122,3 +123,4 @@ class Outcome:
     abandoned: int = 0
     top_error: str = ""
     client_duties: list[str] = field(default_factory=list)
+    may_stall: bool = False
