@@ -71,6 +71,8 @@ class Meter:
         mark_this_process()
         self._since: tuple[_Reading, float] | None = None
         self._taken = self._available = 0.0
+        self.estimates = False
+        """True if the load has had to be estimated from idle time."""
 
     @property
     def share(self) -> float:
@@ -107,6 +109,7 @@ class Meter:
             if time.monotonic() - began >= MIN_SECONDS:
                 after = _read()
                 self._taken += _taken(before, after)
+                self.estimates |= not after.sees_all
                 self._available += (after.at - before.at) * after.cores
 
 

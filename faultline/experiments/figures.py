@@ -51,6 +51,7 @@ class Result:
     - ``file``: the source file of a custom experiment.
     - ``compared``: whether the counts were checked against a serial count.
     - ``others``: the background CPU load during each run, or None if it was not measured.
+    - ``estimated``: whether that load was only estimated from idle time.
     - ``repeated``: how many runs were repeated because of background load.
     - ``why``, ``expected``: the theory, and its prediction for each arm.
     """
@@ -78,6 +79,7 @@ class Result:
     repeated: int = 0
     why: str = ""
     expected: dict[str, Expected] = field(default_factory=dict)
+    estimated: bool = False
 
     @property
     def complete(self) -> bool:

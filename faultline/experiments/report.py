@@ -139,6 +139,8 @@ def _background_load(result: Result) -> str:
     if not result.shares:
         return "The CPU usage of other programs was not measured"
     text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
+    if result.estimated:
+        text += " (estimated from idle time, so the true figure may be higher)"
     if result.repeated:
         text += f", and {plural(result.repeated, 'run')} had to be repeated due to background load"
     return text

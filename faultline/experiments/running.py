@@ -199,6 +199,7 @@ def _measure(
         if again:
             result.repeated += 1
         result.compared |= lab.compared
+        result.estimated |= lab.meter.estimates
         result.conditions += (text for text in lab.conditions if text not in result.conditions)
         if lab.wrong:
             result.wrong.append(f"{label}: {' '.join(map(sentence, lab.wrong))}")

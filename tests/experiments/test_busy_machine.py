@@ -151,3 +151,10 @@ def test_figures_of_an_earlier_version_open_and_go_on(tmp_path: Path) -> None:
     result = measured(tmp_path, 0)
     assert result.figures == {"single": [4], "double": [2]}
     assert [row[-1] for row in report.table(result)] == ["background CPU load", "?", "0%"]
+
+
+def test_the_report_says_if_the_load_was_only_estimated(tmp_path: Path) -> None:
+    result = measured(tmp_path, 0, 0)
+    assert "estimated" not in report.method(result)
+    result.estimated = True
+    assert "estimated from idle time" in report.method(result)
