@@ -62,12 +62,14 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
     for column in ("age", "duration", "inputs", "verdict", "size"):
         table.add_column(column, justify="right", no_wrap=True)
     for row in rows:
+        # Older versions stored the change in a job's size for a revision, which can be negative.
+        inputs = f"{row['inputs']:,}" if row["inputs"] >= 0 else "?"
         table.add_row(
             row["run"],
             row["kind"],
             format_age(time.time() - row["start"]),
             format_duration(row["end"] - row["start"]),
-            f"{row['inputs']:,}{' + ?' if row['missing'] else ''}",
+            f"{inputs}{' + ?' if row['missing'] else ''}",
             row["verdict"] or "-",
             format_size(row["size"]),
         )
