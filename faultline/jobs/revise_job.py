@@ -58,7 +58,8 @@ def revise(
             from faultline.jobs.progress.recording import try_to_record  # noqa: PLC0415 - slow
 
             results = {"complete": progress.complete, **figures(spec, progress)}
-            answer["run"] = try_to_record(cluster, spec, results, listener, start)
+            splits = changes.counted + changes.retracted_splits
+            answer["run"] = try_to_record(cluster, spec, results, listener, start, inputs=splits)
     return Result(answer, table(answer["words"]) if top else (), incomplete(spec.name, progress))
 
 

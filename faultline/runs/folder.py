@@ -99,7 +99,8 @@ class RunFolders:
     def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
         """Write a new run, prune old runs, and return the new run's path."""
         name = folder_name(facts["name"], facts["start"])
-        if facts["kind"] == "history":
+        # A revision can begin in the same second as the run before it.
+        if facts["kind"] == "history" or facts.get("figures", {}).get("revised"):
             name = self._claim(name, facts["start"])
         path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
         self.prune(path, keep)

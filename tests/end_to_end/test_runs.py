@@ -99,3 +99,21 @@ def test_a_job_ends_well_where_no_run_can_be_written(
     done = other.fab("start-job", "--input", f"{folder}/a.txt", "--json")
     assert json.loads(done.stdout)["run"] is None
     assert f"run was not recorded. {tmp_path}/taken" in done.stderr
+
+
+def test_each_revision_is_a_run_with_its_own_figures(cluster: TestCluster, folder: Path) -> None:
+    for name in "abcd":
+        (folder / name).write_text(name)
+    first = Path(cluster.json("start-job", "--input", f"{folder}/*", "--name", "revised")["run"])
+    facts = (first / "run.json").read_text()
+
+    def inputs(*command: str) -> int:
+        run = Path(cluster.json(*command)["run"])
+        return json.loads((run / "run.json").read_text())["inputs"]
+
+    assert inputs("retract", "--job", "revised", "--input", f"{folder}/a") == 1
+    (folder / "a").unlink()
+    (folder / "b").write_text("changed")
+    assert inputs("start-job", "--update", "--name", "revised") == 2
+    cluster.json("start-job", "--name", "revised")
+    assert (first / "run.json").read_text() == facts

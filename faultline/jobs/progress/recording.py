@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 from faultline.jobs.progress import job_progress, job_results
 from faultline.runs import recorded
-from faultline.runs.folder import RunError, RunFolders, folder_name
+from faultline.runs.folder import RunError, RunFolders
 from faultline.runs.recorded import RunData
 from faultline.runs.run import SHED, VERDICT
 from faultline.runs.seconds import PARTS, csv_text, merged, seconds
@@ -46,10 +46,12 @@ def try_to_record(
     listener: Listener,
     start: float | None = None,
     recorded_data: RunData | None = None,
+    *,
+    inputs: int | None = None,
 ) -> str | None:
     """Record a run and return its path. On any error, warn and return None."""
     try:
-        return str(record(cluster, spec, figures, start, recorded_data))
+        return str(record(cluster, spec, figures, start, recorded_data, inputs=inputs))
     except Exception as error:
         reason = (
             str(error) if isinstance(error, CommandError) else f"{type(error).__name__}: {error}"
@@ -66,23 +68,26 @@ def record(
     recorded_data: RunData | None = None,
     *,
     ended: bool = True,
+    inputs: int | None = None,
 ) -> Path:
     """Save a run to its directory, prune old runs, and return the path.
 
     ``figures`` contains the job's statistics. To record a revision, pass its start time as
-    ``start`` (a Unix timestamp). If you have already fetched the hosts' measurements, pass them as
-    ``recorded_data``. Unreachable hosts are listed as missing.
+    ``start`` (a Unix timestamp), and the number of splits that it counted or retracted as
+    ``inputs``. If you have already fetched the hosts' measurements, pass them as ``recorded_data``.
+    Unreachable hosts are listed as missing.
 
     If a finished run has already been recorded, the recording is kept, because the hosts may have
-    deleted their measurements since.
+    deleted their measurements since, and because each revision is a run of its own.
 
     Raises RunError if the run cannot be saved.
     """
     inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
     began = float(spec.created if start is None else start)
-    name = folder_name(spec.name, began)
-    before = next((run for run in runs.all() if run.name == name), None)
-    if before and before.facts["ended"] and before.facts["figures"] == figures:
+    same = (spec.name, began)
+    before = next((r for r in runs.all() if (r.facts["name"], r.facts["start"]) == same), None)
+    is_revised = start is None and figures.get("revised")
+    if before and before.facts["ended"] and (is_revised or before.facts["figures"] == figures):
         return before.path
     data = recorded_data or recorded.ask(cluster, spec.name, began)
     rows = data.rows
@@ -94,14 +99,20 @@ def record(
         for part in ("total", *PARTS)
     }
     ends = [(host_rows[0], host_rows[-1]) for host_rows in rows.values()]
-    inputs = sum(last.get("committed", 0) - first.get("committed", 0) for first, last in ends)
+    if inputs is None:
+        inputs = sum(last.get("committed", 0) - first.get("committed", 0) for first, last in ends)
+        inputs = inputs or figures.get("splits", 0)
+    elif figures.get("complete"):
+        # Hosts subtract retracted splits from "committed", which would look like a backlog.
+        for first, last in ends:
+            first["committed"] = last.get("committed", 0) - last.get("due", 0) + first.get("due", 0)
     run = {
         "name": spec.name,
         "kind": "stream" if spec.stream else "job",
         "start": began,
         "end": end,
         "ended": ended,
-        "inputs": inputs or figures.get("splits", 0),
+        "inputs": inputs,
         "figures": figures,
         "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},
         "cluster": inventory.cluster.name,
