@@ -102,6 +102,8 @@ class HostCommands(Commands):
         from faultline.observe.show_status import status
 
         inventory, pause = self._open(), allowed.EVERY.optional("--every", every, 2.0)
+        if not watch:
+            self._warn_ignored("without --watch", every=every)
         return status(
             inventory, job or "", self._listener, every=pause if watch else None, everything=all
         )

@@ -94,6 +94,7 @@ def test_an_existing_job_accepts_its_own_settings(inventory: Inventory) -> None:
             "jobs.run_stream.highest_rate",
             "--name --top --no-wait --window",
         ),
+        ("status --every 5", "observe.show_status.status", "--every"),
         ("windows --limit 21", "jobs.run_stream.windows", "--limit"),
         ("kill-redis --primary --seed 1", "faults.kinds.kill.kill", "--seed"),
         ("crash-worker --off --for 5", "faults.kinds.crash.crash_worker", "--for"),
