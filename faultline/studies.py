@@ -99,7 +99,7 @@ class StudyCommands(Commands):
         *,
         duration: Annotated[
             Duration, "How long to inject faults, such as 90s, 20m or 1h (default: 60s)."
-        ] = 60,
+        ] = None,
         seed: Annotated[Number, "Random seed, for reproducible runs."] = None,
         workload: Annotated[
             Text,
@@ -111,8 +111,8 @@ class StudyCommands(Commands):
             Names,
             "Fault types to inject, such as kill-worker,partition or kill,pause (default: all).",
         ] = None,
-        interval: Annotated[Duration, "Average time between faults (default: 5s)."] = 5,
-        intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = 1,
+        interval: Annotated[Duration, "Average time between faults (default: 5s)."] = None,
+        intensity: Annotated[Number, "Number of faults to inject at a time (default: 1)."] = None,
         runs: Annotated[Number, "Number of runs, with consecutive seeds (default: 1)."] = 1,
         schedule: Annotated[File, "A scenario file, or a built-in scenario such as lab1."] = None,
         replay: Annotated[
@@ -133,15 +133,18 @@ class StudyCommands(Commands):
         """
         from faultline.chaos.commands import chaos
 
+        if schedule or replay:
+            reason = "because the scenario determines the faults"
+            self._warn_ignored(reason, seed=seed, interval=interval, intensity=intensity)
         return chaos(
             self._open(),
             self._listener,
-            seconds=units.duration(1, 86400).option("--duration", duration),
+            seconds=units.duration(1, 86400).optional("--duration", duration, None),
             first=units.count().optional("--seed", seed, secrets.randbelow(10**6)),
             workload=workload,
             faults=listed(faults or None),
-            interval=units.duration(0.1, 3600).option("--interval", interval),
-            intensity=units.count(1, 8).option("--intensity", intensity),
+            interval=units.duration(0.1, 3600).optional("--interval", interval, 5.0),
+            intensity=units.count(1, 8).optional("--intensity", intensity, 1),
             times=units.count(1, 1000).option("--runs", runs),
             schedule=path_of(schedule),
             replay=path_of(replay),

@@ -46,7 +46,7 @@ def chaos(
     inventory: Inventory,
     listener: Listener,
     *,
-    seconds: float,
+    seconds: float | None,
     first: int,
     workload: TextOption,
     faults: list[str],
@@ -73,7 +73,7 @@ def chaos(
         inventory,
         one_of(*workloads).option("--workload", workload or workloads[0]),
         [one_of(*kinds).option("--faults", kind) for kind in faults or kinds],
-        seconds=seconds,
+        seconds=seconds or 60.0,
         interval=interval,
         intensity=intensity,
     )
@@ -81,6 +81,12 @@ def chaos(
         raise UsageError("--schedule and --replay cannot be used together.")
     written = _written(inventory, schedule, replay, workloads) if schedule or replay else None
     counts = (written.workload if written else workload or workloads[0]) != NONE
+    if written:
+        _require_agreement(written, seconds, workload, faults)
+    if inputs and not counts:
+        raise UsageError(
+            f"--input cannot be used with the workload {NONE!r}, which counts nothing."
+        )
     if counts and not inputs and not capabilities(inventory).is_local:
         raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
     if written and (schedule or not capabilities(inventory).has_firewall):
@@ -102,6 +108,24 @@ def chaos(
     worst = Verdict.of(wrong, [one["reason"] for one in bad])
     result = worst.result(Judgements(runs=judgements), [text for one in bad for text in lines(one)])
     return replace(result, text=())  # already printed after each run
+
+
+def _require_agreement(
+    written: Scenario, seconds: float | None, workload: TextOption, faults: list[str]
+) -> None:
+    """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
+    names = {step.words[0] for step in written.steps if not step.is_end}
+    used = {KINDS[name].drawn_as or name for name in names if name in KINDS}
+    for option, differs, fact in (
+        ("--duration", seconds not in (None, written.seconds), f"lasts {written.seconds:g} s"),
+        ("--workload", workload and workload != written.workload, f"runs {written.workload!r}"),
+        ("--faults", faults and used - {*faults}, f"injects {', '.join(sorted(used))}"),
+    ):
+        if differs:
+            raise UsageError(
+                f"{option} does not match the scenario, which {fact}. Leave out {option}, or edit "
+                "the scenario."
+            )
 
 
 def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[Checked]:

@@ -99,6 +99,7 @@ def test_an_existing_job_accepts_its_own_settings(inventory: Inventory) -> None:
         ("kill-redis --primary --seed 1", "faults.kinds.kill.kill", "--seed"),
         ("crash-worker --off --for 5", "faults.kinds.crash.crash_worker", "--for"),
         ("fill-disk --off --seed 1", "faults.kinds.disk.fill_disk", "--seed"),
+        ("chaos --replay a --seed 1 --interval 2", "chaos.commands.chaos", "--seed --interval"),
         ("grade a --csv", "grader.command.grade", "--csv"),
     ],
 )
@@ -115,3 +116,22 @@ def test_harmless_options_without_effect_get_a_warning(
 def test_repeated_kills_cannot_be_ended_for_the_primary_alone() -> None:
     with pytest.raises(UsageError, match="--off and --primary"):
         COMMANDS["kill-redis"].run(None, {"off": True, "primary": True}, Listener())
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--schedule lab1 --duration 1h",
+        "--schedule lab1 --workload map-reduce",
+        "--schedule lab1 --faults partition",
+        "--workload none --input /a",
+    ],
+)
+def test_chaos_refuses_options_that_it_cannot_follow(
+    inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
+) -> None:
+    monkeypatch.setattr(Commands, "_open", lambda _: inventory)
+    monkeypatch.delattr("faultline.chaos.commands.trials")  # the hosts do not exist
+    command, given = parse(["chaos", *options.split()], COMMANDS)
+    with pytest.raises(UsageError, match=f"^{options.split()[2]} (does not match|cannot be used)"):
+        command.run(None, given, Listener())
