@@ -62,6 +62,10 @@ class Hierarchy(ABC):
         The group is created if necessary. Raises GroupError on failure.
         """
 
+    def is_enforced(self, group: str) -> bool:  # noqa: ARG002 - the kernel never stops
+        """Return False if the group's limit is set, but nothing applies it."""
+        return True
+
     def set_weight(self, group: str, percent: int) -> None:  # noqa: B027 - only cgroups have weights
         """Set the group's CPU weight as a percentage of the default.
 

@@ -42,6 +42,9 @@ class Signals(Hierarchy):
         else:
             slowing.set_limit(path, percent)
 
+    def is_enforced(self, group: str) -> bool:
+        return slowing.is_running(self.path(group))
+
     def enter(self, group: str, pid: int) -> None:
         path = self.create(group)
         members.members(path)  # prunes processes that have exited

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from fcntl import LOCK_EX, LOCK_NB, flock
+from fcntl import LOCK_EX, LOCK_NB, LOCK_SH, flock
 from pathlib import Path
 
 from cgroups.members import cpu_ns, file_name, members, resume
@@ -63,6 +63,18 @@ def start(group: Path) -> None:
         pass
     finally:
         os.close(lock)
+
+
+def is_running(group: Path) -> bool:
+    """Return True if the throttling loop or its guard is alive."""
+    lock = os.open(group, os.O_RDONLY)
+    try:
+        flock(lock, LOCK_SH | LOCK_NB)
+    except BlockingIOError:
+        return True
+    finally:
+        os.close(lock)
+    return False
 
 
 def end(group: Path) -> None:

@@ -260,10 +260,13 @@ def client_reads(history: Sequence[Operation]) -> list[Operation]:
     ]
 
 
-def _as_fault(fault: Operation) -> Fault:
+def _as_fault(fault: Operation, vanished: Sequence[Operation]) -> Fault:
     """Convert a successfully injected fault to the format used by `fab faults`."""
     until = fault.value.get("until", 0)
     ended = until if until > fault.ended + 0.01 else fault.began  # a kill is instantaneous
+    ended = min(
+        [ended, *(one.value["ended"] for one in vanished if one.value["step"] == fault.began)]
+    )
     return {"began": fault.began, "ended": ended, "host": "", "target": "", "text": fault.of}
 
 
@@ -274,15 +277,15 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     the comparisons, and "unseen" lists anything that could not be compared.
 
     A run is only valid if every checker made at least one comparison and skipped none. It is
-    inconclusive if none of the planned faults took effect, or if no read succeeded after the last
-    fault started.
+    inconclusive if none of the planned faults took effect, if one ended early, or if no read
+    succeeded after the last fault started.
     """
     checks = {name: entry.checker(history) for name, entry in _applicable_checkers(history).items()}
     for check in checks.values():
         if not check.seen and not check.unseen:
             check.unseen.append("there was nothing to compare")
-    planned = faults(history)
-    hits = [_as_fault(fault) for fault in planned if fault.result == OK]
+    planned, vanished = faults(history), _of(history, "vanished")
+    hits = [_as_fault(fault, vanished) for fault in planned if fault.result == OK]
     finals = [replace(one, kind="read") for one in history if one.kind == "final"]
     asked = [*client_reads(history), *finals]
     evidence = gather(asked, Circumstances(hits))
@@ -293,6 +296,7 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
         [
+            *(one.of for one in vanished),
             *filter(None, [unknown_reason]),
             *(text for check in checks.values() for text in check.unseen),
         ],

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
@@ -14,6 +15,7 @@ from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Firing, Kind
 from faultline.faults.table import KINDS
+from faultline.history.inconclusive import describe_vanished
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import History
 from faultline.tasks.command import Error
@@ -47,6 +49,7 @@ class Nemesis:
     over: threading.Event
     show: Callable[[str], None]
     _armed: list[_Armed] = field(default_factory=list)
+    _injected: dict[str, Operation] = field(default_factory=dict)  # by fault ID
 
     def take(self, step: Step) -> None:
         """Wait until a step is due, then run it."""
@@ -62,6 +65,7 @@ class Nemesis:
             self.show(f"{self.history.now():.0f} s: {step.run}")
             earlier = self._firings(kind) if kind else {}
             hits = self._run(step, kind, operation)
+            self._injected.update((hit["id"], operation) for hit in hits if "id" in hit)
             if kind and kind.firings and hits:
                 targets = {(hit["host"], hit["target"]) for hit in hits}
                 self._armed.append(_Armed(kind, targets, earlier, operation, record.pop_all()))
@@ -69,7 +73,7 @@ class Nemesis:
     def finish(self) -> None:
         """Record which delayed faults, such as worker crashes, were actually triggered.
 
-        Call this after all faults have been healed.
+        Also record any faults that ended early. Call this after all faults have been healed.
         """
         firings = {kind: self._firings(kind) for kind in {armed.kind for armed in self._armed}}
         for kind, targets, earlier, operation, record in reversed(self._armed):
@@ -89,6 +93,20 @@ class Nemesis:
             elif not own:
                 operation.result, operation.value["error"] = UNKNOWN, "the host did not respond"
             record.close()
+        self._find_vanished()
+
+    def _find_vanished(self) -> None:
+        """Record each fault that vanished, with its step's start time and its own end time."""
+        zero = time.time() - self.history.now()
+        try:
+            answer: Mapping[str, Any] = self.cluster.faults(last=self.history.now())
+        except Error as error:  # leftovers.look reports the hosts that are unreachable
+            answer = error.answer
+        for fault in answer.get("faults", ()):
+            if "vanished" in fault and (step := self._injected.get(fault["id"])):
+                value = {"step": step.began, "ended": fault["ended"] - zero}
+                with self.history.operation("work", "vanished", describe_vanished(fault), value):
+                    pass
 
     def _firings(self, kind: Kind) -> dict[str, set[Firing]]:
         """Ask each reachable host which faults of this kind have been triggered."""

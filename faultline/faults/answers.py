@@ -41,6 +41,12 @@ class Gone(TypedDict):
     host: str
 
 
+class Disappeared(Gone):
+    """A fault that was already gone when it was due to be healed, and the ``reason`` why."""
+
+    reason: str
+
+
 class LeftOpen(TypedDict):
     """Traffic with ``peer`` that a partition could not cover on ``host``. ``text`` explains why.
 
@@ -97,12 +103,14 @@ class Partitioned(Begun):
 
 class Ended(Answer):
     healed: list[str]
+    vanished: NotRequired[list[Disappeared]]
 
 
 class Healed(Answer):
     """The result of `fab heal`. ``not_healed`` lists hosts where a fault may still be active."""
 
     healed: list[Gone]
+    vanished: NotRequired[list[Disappeared]]
     not_healed: NotRequired[list[str]]
     reachability: NotRequired[dict[str, dict[str, bool]]]
     reachable: NotRequired[bool]

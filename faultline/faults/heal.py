@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from faultline.faults.answers import Gone, Healed
-from faultline.faults.injection import end_faults
+from faultline.faults.injection import end_faults, report_vanished
 from faultline.faults.kind import LINKS
 from faultline.faults.network import reachability
 from faultline.faults.report import FaultReport, NoEffectError
@@ -38,6 +38,7 @@ def heal(
     request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
     with Hosts(inventory) as hosts:
         by_host = report.succeeded(end_faults(hosts, inventory.hosts, request))
+        report_vanished(report, by_host)
         ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
         for host, fault in ended:
             report.answer["healed"].append(Gone(id=fault["id"], host=host))

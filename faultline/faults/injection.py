@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Self, TypeVar
 
-from faultline.faults.answers import Begun, Ended, Hit, Killed, Lasting
+from faultline.faults.answers import Begun, Disappeared, Ended, Healed, Hit, Killed, Lasting
 from faultline.faults.kind import ANY, HOST, FaultPlan, Kind
 from faultline.faults.options import FaultCall
 from faultline.faults.report import A, FaultReport, NoEffectError, interrupted
@@ -190,6 +190,7 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
     ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
     with Hosts(request.inventory) as hosts:
         by_host = report.succeeded(end_faults(hosts, affected, ending))
+    report_vanished(report, by_host)
     for host, result in by_host.items():
         for fault in result["ended"]:
             report.answer["healed"].append(fault["id"])
@@ -206,6 +207,20 @@ def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[Ended]:
     if not report.answer["healed"] and not report.errors:
         report.say(f"No matching {kind.name} fault is active, so there is nothing to heal.")
     return report.result()
+
+
+def report_vanished(
+    report: FaultReport[Ended] | FaultReport[Healed], endings: Mapping[str, Ending]
+) -> None:
+    """Warn about the faults that did not need healing, because they had already disappeared."""
+    for host, ending in endings.items():
+        for fault in ending.get("vanished", ()):
+            gone = Disappeared(id=fault["id"], host=host, reason=fault["vanished"]["reason"])
+            report.answer.setdefault("vanished", []).append(gone)
+            report.listener.warn(
+                f"{host}: {fault['id']} ({fault['text']}) ended early, after"
+                f" {max(0, fault['ended'] - fault['began']):.0f} s, because {gone['reason']}."
+            )
 
 
 def _label(host: str, fault: ActiveFault) -> str:

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, TypedDict
 
-from faultline.faults.recorded_faults import Exit, exits, history
+from faultline.faults.recorded_faults import Exit, checked_history, exits
 from provision.agent.records.history import Lost
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.model import Host, Inventory
@@ -26,7 +26,7 @@ def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[F
 
         def read(host: Host) -> tuple[list[dict[str, Any]], list[Exit]]:
             place = hosts.connector(host), inventory.folder(host)
-            return history(*place, since), exits(*place, since)
+            return checked_history(*place, since), exits(*place, since)
 
         by_host, failed = split_results(hosts.each(read))
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
@@ -58,6 +58,8 @@ def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> li
     for fault in faults:
         began, ended = fault["began"], fault["ended"]
         end = "still active" if ended is None else "" if ended == began else f"until {clock(ended)}"
+        if "vanished" in fault:
+            end = f"ended early at {clock(ended)} because {fault['vanished']['reason']}"
         target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
         text = f"{clock(began)}  {fault['host']}{target}: {fault['text']}, {end}".rstrip(", ")
         texts.append(f"{text}; {describe_losses(fault['lost'])}" if "lost" in fault else text)

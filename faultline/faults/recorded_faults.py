@@ -29,12 +29,26 @@ def history(connector: Connector, folder: str, since: float) -> list[dict[str, A
     """List the faults that were active on a host at or after the Unix time ``since``.
 
     Each fault has the keys "id", "fault", "host", "target", "text", "began" and "ended". A
-    completed power cut also has "lost".
+    completed power cut also has "lost". A fault that disappeared before it was healed has
+    "vanished", and is listed if it should have been active.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
     lines = _read(connector, folder, "faults")
     return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
+
+
+def checked_history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
+    """Like `history`, but first have the host confirm that its active faults are in place."""
+    faults = history(connector, folder, since)
+    if all(fault["ended"] for fault in faults):
+        return faults
+    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need these
+    from provision.connect import agent  # noqa: PLC0415
+
+    with agent.ignore_unprovisioned():
+        agent.call(connector, folder, CheckFaults())
+    return history(connector, folder, since)
 
 
 def exits(connector: Connector, folder: str, since: float) -> list[Exit]:

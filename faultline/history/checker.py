@@ -50,12 +50,14 @@ def judge(
     evidence = gather(history, given)
     unknown_reason, note = inconclusive.last_fault(history, evidence)
     keys, left_out = group_by_key(history)
-    unknown = [*gaps, *left_out]
+    vanished = [*inconclusive.vanished_faults(history, faults)]
+    unknown = [*vanished, *gaps, *left_out]
     problems = [*check_keys(keys, kinds, clients, deadline)]
     caveats = [UNSHARED] if _has_no_shared_key(history, clients) else []
     caveats += (one.reason for _, one in problems if one.verdict == VALID)
     if violations := [one for _, one in problems if one.verdict == INVALID]:
         found = Verdict.of_violations(violations)
+        caveats += vanished
     else:
         unclear = {key for key, one in problems if one.verdict == UNKNOWN}
         reasons = [one.reason for _, one in problems if one.verdict == UNKNOWN]

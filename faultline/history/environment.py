@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from faultline.history.operation import OK, Operation
+from provision.agent.records.history import intended_end
 from provision.reporting.exit_codes import CommandError
 
 
@@ -51,8 +52,14 @@ class Environment:
             faults = self.ask(start)["faults"]
         except CommandError as error:
             return [], [*gaps, f"could not list the faults: {error}"]
-        return [
-            one | {key: one[key] - epoch for key in ("began", "ended") if one[key] is not None}
-            for one in faults
-            if one["ended"] is None or one["ended"] >= start
-        ], gaps
+        return [_since(epoch, one) for one in faults if intended_end(one) >= start], gaps
+
+
+def _since(epoch: float, fault: dict[str, Any]) -> dict[str, Any]:
+    """Convert a fault's Unix times to seconds since ``epoch``."""
+    moved = fault | {
+        key: fault[key] - epoch for key in ("began", "ended") if fault[key] is not None
+    }
+    if "vanished" in fault:
+        moved["vanished"] = fault["vanished"] | {"until": intended_end(fault) - epoch}
+    return moved

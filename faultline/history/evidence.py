@@ -167,6 +167,7 @@ def _spans(faults: Sequence[Fault]) -> list[During]:
             hosts = host if kind == "partition" else ", ".join(part["host"] for part in own)
             where = (f"{kind},", f"{hosts}:")
         began, ends = max(part["began"] for part in own), [part["ended"] for part in own]
-        ended = None if None in ends else max(ends)
+        early = [max(began, part["ended"]) for part in own if "vanished" in part]
+        ended = min(early) if early else None if None in ends else max(ends)
         spans.append(During(" ".join(filter(None, (*where, text))), began, ended, Tally()))
     return sorted(spans, key=lambda span: span.began)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
 from faultline.history.errors import quote_errors
-from faultline.history.evidence import Evidence
+from faultline.history.evidence import Evidence, Fault
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
 from faultline.history.values import canonical
 
@@ -102,6 +102,19 @@ def _longest_outage(operations: Sequence[Operation]) -> float:
         if one.result == OK:
             longest, since = max(longest, one.ended - since), math.inf
     return longest
+
+
+def vanished_faults(history: Sequence[Operation], faults: Sequence[Fault]) -> Iterator[str]:
+    """Yield a message for each fault that was missing when it should have affected the clients."""
+    for fault in faults:
+        if (vanished := fault.get("vanished")) and any(
+            one.ended > fault["ended"] and one.began < vanished["until"] for one in history
+        ):
+            yield describe_vanished(fault)
+
+
+def describe_vanished(fault: Fault) -> str:
+    return f"{fault['id']} ended early on {fault['host']} because {fault['vanished']['reason']}"
 
 
 def last_fault(history: Sequence[Operation], evidence: Evidence) -> tuple[str, str]:

@@ -34,7 +34,8 @@ def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
     target = "" if fault["target"] == fault["id"] else f"{fault['target']} "
     at, ended = fault["began"], fault["ended"]
     until = None if at == ended else ended or end
-    found = event(fault["host"], fault["fault"], f"{target}{fault['text']}", at, until)
+    early = f" (ended early: {fault['vanished']['reason']})" if "vanished" in fault else ""
+    found = event(fault["host"], fault["fault"], f"{target}{fault['text']}{early}", at, until)
     return found | {"id": fault["id"], "left": left}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
-from faultline.faults.recorded_faults import history
+from faultline.faults.recorded_faults import checked_history
 from provision import own_namespaces
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -28,7 +28,9 @@ def faults_during(
         return [], {}
     with Hosts(inventory) as hosts:
         found, failed = split_results(
-            hosts.each(lambda host: history(hosts.connector(host), inventory.folder(host), start))
+            hosts.each(
+                lambda host: checked_history(hosts.connector(host), inventory.folder(host), start)
+            )
         )
     missing = {host: str(error) for host, error in failed.items()}
     for host, reason in missing.items():

@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Generic, Literal, TypeVar, dataclass_transform
 VERSION = 1
 #: All messages, by module. Fault records contain these names, so they must never change.
 MESSAGES = {
-    "faults.engine": ("StartFault", "EndFaults", "ListFaults"),
+    "faults.engine": ("StartFault", "EndFaults", "ListFaults", "CheckFaults"),
     "faults.process": ("Kill", "Pause", "Stop"),
     "faults.clients": ("KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from provision.agent import users
-from provision.agent.faults.engine import ListFaults
+from provision.agent.faults.engine import CheckFaults, ListFaults
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
 from provision.agent.programs.ready import AwaitReady
@@ -55,6 +55,8 @@ class TakeSnapshots(Request[Any]):
     def run(self, folder: str) -> Iterator[Snapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)
         if not self.every:
+            with suppress(OSError):  # the status is needed most when something is broken
+                CheckFaults().run(folder)
             crash_loops.settle(folder)
         observer = Observer(self, folder)
         yield observer.snapshot()

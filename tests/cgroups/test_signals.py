@@ -86,9 +86,10 @@ def test_nobody_stays_stopped(busy: psutil.Popen, group: str, killed: str) -> No
     for process in {"guard": before[:1], "loop": before[1:], "both": before}[killed]:
         process.kill()
     if killed == "both":
-        poll(lambda: not keepers(group))
+        poll(lambda: not TREE.is_enforced(group))
         TREE.enter(group, busy.pid)
     poll(lambda: len(keepers(group)) == 2 and keepers(group) != before)
+    assert TREE.is_enforced(group)
     works(busy)
     limited_to(TREE, group, 8.75)
     TREE.set_limit(group, None)

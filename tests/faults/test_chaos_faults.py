@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import signal
+import threading
 from pathlib import Path
 
 import pytest
 
 import faultline
-from faultline.chaos import scenario
+from faultline.chaos import checkers, scenario
+from faultline.chaos.nemesis import Nemesis
 from faultline.faults.kinds.crash import REACHED
+from faultline.history.operation import read
+from faultline.history.recording import History
 from provision.inventory.model import load
 from provision.reporting.exit_codes import UsageError
+from tests.faults.worker import Worker
 from tests.netns import TestCluster
 
 
@@ -49,3 +56,19 @@ def test_a_crash_point_counts_if_it_fired(
     (run,) = python.run("chaos", "--schedule", str(schedule), codes=(0, 2))["runs"]
     assert run["faults"] == ({"crash-worker": 1} if fires else {})
     assert fires or (run["verdict"], "never fired" in run["failed"][0]) == ("unknown", True)
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_fault_that_vanishes_makes_a_run_unknown(workers: list[Worker]) -> None:
+    cluster, history = workers[0].cluster, History()
+    history.begin()
+    python = faultline.Cluster(cluster.path)
+    nemesis = Nemesis(python, cluster.inventory, history, threading.Event(), lambda _: None)
+    nemesis.take(scenario.Step(0, "pause-worker --for 10m"))
+    os.kill(workers[0].pid, signal.SIGCONT)
+    python.heal(all=True)
+    nemesis.finish()
+    judged = checkers.judge(read(history.lines()))
+    assert judged["verdict"] == "unknown"
+    assert "ended early on h1" in judged["reason"]

@@ -20,6 +20,7 @@ import pytest
 import faultline
 from cgroups.detect import hierarchy
 from faultline.faults.recorded_faults import history
+from provision.agent.programs import supervisord
 from tests.faults.worker import Worker, records, timers
 from tests.netns import CHECKOUT, TestCluster, poll
 
@@ -67,6 +68,42 @@ def test_slow_worker_explains_a_share_far_below_the_limit(workers: list[Worker])
             thief.kill()
             worker.cluster.fab("restore-worker")
     poll(lambda: hierarchy().pids(worker.group) == [worker.pid])
+
+
+def test_faults_that_something_else_undoes_are_reported(workers: list[Worker]) -> None:
+    (limited, moved, paused, stopped), cluster = workers, workers[0].cluster
+    for worker in (limited, moved):
+        cluster.fab("slow-worker", *worker.options, "--cpu", "50", "--unmeasured", *LONG)
+    cluster.fab("pause-worker", *paused.options, *LONG)
+    cluster.fab("stop", *stopped.options, *LONG)
+    hierarchy().set_limit(limited.group, None)
+    hierarchy().enter(limited.group, moved.pid)
+    os.kill(paused.pid, signal.SIGCONT)
+    folder = str(cluster.folder(stopped.host))
+    supervisord.start(folder, supervisord.info(folder, stopped.name))
+    answer = cluster.json("heal", "--all")
+    hierarchy().enter(moved.group, moved.pid)
+    assert answer["healed"] == []
+    assert [one["reason"] for one in answer["vanished"]] == [
+        "its CPU limit was removed",
+        "the process left its cgroup",
+        "something else resumed the process",
+        "something else started the program",
+    ]
+
+
+def test_overlapping_faults_do_not_make_each_other_vanish(workers: list[Worker]) -> None:
+    began, python = time.time(), faultline.Cluster(workers[0].cluster.path)
+    python.slow_worker(cpu=50, unmeasured=True, for_=600)
+    python.slow_worker(cpu=60, unmeasured=True, for_=600)
+    python.pause_worker(for_=600)
+    python.stop(host="h1", worker=0, for_=600)
+    python.start(host="h1", worker=0)
+    python.pause_worker(for_=600)
+    python.kill_worker()
+    assert "vanished" not in python.heal(all=True)
+    faults = python.faults()["faults"]
+    assert not any("vanished" in one for one in faults if one["began"] > began)
 
 
 def test_every_worker_is_in_its_own_group(workers: list[Worker]) -> None:

@@ -189,6 +189,15 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(cluster: TestCluster) -> N
     write(file(cluster, "h2", "large"), bytes(1 << 20))
 
 
+def test_a_freed_disk_and_a_restarted_program_are_reported(cluster: TestCluster) -> None:
+    cluster.fab("fill-disk", "--host", "h1", "--for", "600")
+    cluster.fab("power-cut", "--host", "h2", "--for", "600")
+    (Disk(str(cluster.folder("h1"))).point / full_disk.NAMES[0]).unlink()
+    folder = str(cluster.folder("h2"))
+    supervisord.start(folder, supervisord.info(folder, "node"))
+    assert [one["host"] for one in cluster.json("heal", "--all")["vanished"]] == ["h1", "h2"]
+
+
 def test_the_last_block_is_filled_too(tmp_path: Path) -> None:
     """Given free blocks in many places, of which the filler has to keep a list."""
     require_disks()

@@ -174,6 +174,20 @@ def test_evidence_by_client_and_fault() -> None:
     assert [(one["began"], one["answered"]) for one in evidence["faults"]] == [(2, 4), (8, 5)]
 
 
+@pytest.mark.parametrize(
+    ("ended", "until", "verdict"),
+    [(4, 8, "unknown"), (-3, 8, "unknown"), (-3, -1, "valid"), (10, 20, "valid")],
+)
+def test_a_fault_that_vanished_while_it_was_needed_makes_the_verdict_unknown(
+    ended: float, until: float, verdict: str
+) -> None:
+    vanished = {"reason": "its rules were removed", "until": until}
+    faults = [fault(-5, ended) | {"id": "partition-1", "vanished": vanished}]
+    found = judge(SOUND, faults=faults)
+    assert found.verdict == verdict
+    assert ("partition-1 ended early on h1" in found.reason) == (verdict == "unknown")
+
+
 def test_many_clients_and_faults_fit_a_screen() -> None:
     """Expect the table to keep the client with the fewest answers, and the JSON to keep all."""
     history = [one for n in range(100) for one in pairs(range(n, n + 1), client=f"c{n}")]

@@ -46,7 +46,7 @@ def read(run: Run) -> Timeline:
     for event in events:
         event["at"] = min(length, max(0.0, event["at"] - start))
         if event["until"] is not None:
-            event["until"] = min(length, event["until"] - start)
+            event["until"] = min(length, max(0.0, event["until"] - start))
     unit = {"stream": "file", "history": "operation"}.get(facts["kind"], "split")
     inputs = plural(int(facts["inputs"]), unit)
     verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from cgroups import processes
 from cgroups.processes import Process
 from provision.agent.faults.fault import Fault
-from provision.agent.faults.process import Pause, target
+from provision.agent.faults.process import RESUMED, Pause, target, was_resumed
 from provision.agent.programs.process_tree import (
     EFFECT_SECONDS,
     KILL_PROGRAM,
@@ -72,6 +72,10 @@ class PauseClient(Pause):
     def heal(self, folder: str, record: Record) -> None:
         if (client := processes.find(*record.before)).is_alive:
             _tree(client).resume()
+
+    def check(self, folder: str, record: Record) -> str:
+        is_resumed = was_resumed(_tree(target(record)))
+        return RESUMED if is_resumed and not self.is_over(folder, record) else ""
 
 
 class KillClient(Fault):

@@ -1,5 +1,6 @@
 """Limit a program's CPU time through its cgroup, and measure the effect."""
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import ClassVar, NotRequired, TypedDict
@@ -33,6 +34,28 @@ class LimitCpu(Fault):
     def heal(self, folder: str, record: Record) -> None:
         with _groups() as groups:
             groups.set_limit(self.group, record.before)
+
+    def check(self, folder: str, record: Record) -> str:
+        with _groups() as groups:
+            if (limit := groups.limit(self.group)) is None or not groups.is_enforced(self.group):
+                return "its CPU limit was removed"
+            if not math.isclose(limit, self.percent, rel_tol=0.01):
+                return f"its CPU limit was changed to {limit:g}%"
+            if not all(map(process_tree.is_reaper, groups.pids(self.group))):
+                return ""
+            main = supervisord.main_process(folder, record.target)
+            if not _has_started(main) or main.pid in groups.pids(self.group):
+                return ""
+        # Like an exited process, one that is still exiting has no command line.
+        return "the process left its cgroup" if _has_started(main) else ""
+
+
+def _has_started(main: processes.Process) -> bool:
+    """Return True if a process runs its program, rather than the steps that join the cgroup."""
+    words = processes.command_line(main.pid)
+    is_fork = words == processes.command_line(main.parent)
+    is_launcher = any(word == "cgroups" or word.startswith("provision.agent.") for word in words)
+    return any(words) and not (is_fork or is_launcher or process_tree.is_reaper(main.pid))
 
 
 class CpuShare(TypedDict):

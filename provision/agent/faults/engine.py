@@ -10,13 +10,14 @@ import math
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, ClassVar, TypedDict
+from typing import Any, ClassVar, NotRequired, TypedDict
 
 from provision.agent import logout
-from provision.agent.faults import daemon, reboot
+from provision.agent.faults import daemon, reboot, watching
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
+from provision.agent.records import history
 from provision.agent.records.records import Record, Records, boot_id, since_boot
 
 LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
@@ -42,8 +43,11 @@ class ActiveFault(TypedDict):
 
 
 class Ending(TypedDict):
+    """The result of healing. `vanished` has the log entries of faults that were already gone."""
+
     ended: list[ActiveFault]
     left: list[ActiveFault]
+    vanished: NotRequired[list[dict[str, Any]]]  # older agents do not report this
 
 
 class StartFault(Request[Any]):
@@ -99,6 +103,8 @@ class StartFault(Request[Any]):
             records.write_timer(record, daemon.start(lambda: self._time(folder, record)))
             records.note(record, stage="pending")
             for other in older:
+                watching.stop_if_vanished(folder, other)
+                records.unwatch(other)
                 # Healing the new fault also heals the old one, as long as they saved the same
                 # state.
                 if other.before != record.before:
@@ -118,6 +124,7 @@ class StartFault(Request[Any]):
             raise
         if records.exists(record.id):
             records.note(record, began=time.time())
+            records.watch(record)
         else:  # the injection was so slow that the fault has already expired
             self.fault.heal(folder, record)
 
@@ -144,8 +151,10 @@ class StartFault(Request[Any]):
                 due = max(due + self.every, since_boot())  # skip any missed repetitions
             until_due = max(0.0, due - since_boot())
             time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
-            if self.fault.is_over(folder, record):
+            if watching.check(folder, record) or self.fault.is_over(folder, record):
                 with records.lock():  # check again, in case the injection was still in progress
+                    if watching.stop_if_vanished(folder, record):
+                        return
                     if self.fault.is_over(folder, record):
                         return
 
@@ -153,6 +162,17 @@ class StartFault(Request[Any]):
 class ListFaults(Request[list[ActiveFault]]):
     def run(self, folder: str) -> list[ActiveFault]:
         return _describe(folder, _in_effect(folder, Records(folder).all()))
+
+
+class CheckFaults(Request[None]):
+    """End any faults that have vanished, without waiting for their timers to notice."""
+
+    def run(self, folder: str) -> None:
+        for record in (records := Records(folder)).all():
+            if watching.check(folder, record):
+                with records.lock():
+                    if watching.stop_if_vanished(folder, record):
+                        _end(folder, record)
 
 
 class EndFaults(Request[Ending]):
@@ -168,7 +188,7 @@ class EndFaults(Request[Ending]):
 
     def run(self, folder: str) -> Ending:
         records, errors = Records(folder), []
-        matching = [record for record in records.all() if self._matches(record)]
+        matching = [one for one in records.all() if self._matches(one.id, one.fault, one.target)]
         ended = _describe(folder, _in_effect(folder, matching))
         for record in matching:
             try:
@@ -178,13 +198,31 @@ class EndFaults(Request[Ending]):
                 errors.append(f"{record.id}: {error}")
         if errors:
             raise OSError("\n".join(errors))
+        vanished = self._claim_vanished(records)
+        ended = [fault for fault in ended if all(one["id"] != fault["id"] for one in vanished)]
         for name in {fault["keeps_down"] for fault in ended} - {"", lifecycle.ALL_PROGRAMS}:
             if self.wait:
                 lifecycle.await_start(folder, name)
-        return Ending(ended=ended, left=ListFaults().run(folder))
+        return Ending(ended=ended, left=ListFaults().run(folder), vanished=vanished)
 
-    def _matches(self, record: Record) -> bool:
-        filters = (record.id, self.ids), (record.fault, self.kinds), (record.target, self.targets)
+    def _claim_vanished(self, records: Records) -> list[dict[str, Any]]:
+        """Return the matching faults that vanished, and log that they are no longer expected."""
+        now, faults = time.time(), []
+        with suppress(OSError):  # the log must never get in the way of healing
+            faults = history.since(history.read(records.folder), 0 if self.ids else now)
+        vanished = [
+            one
+            for one in faults
+            if "vanished" in one and self._matches(one["id"], one["fault"], one["target"])
+        ]
+        for fault in vanished:
+            if fault["vanished"]["until"] > now:
+                fault["vanished"]["until"] = now
+                history.add(records.folder, fault)
+        return vanished
+
+    def _matches(self, fault_id: str, kind: str, target: str) -> bool:
+        filters = (fault_id, self.ids), (kind, self.kinds), (target, self.targets)
         return all(allowed is None or value in allowed for value, allowed in filters)
 
 
@@ -205,6 +243,8 @@ def _end(folder: str, record: Record) -> None:
     The caller must hold the lock on the fault records.
     """
     if (records := Records(folder)).exists(record.id):
+        watching.stop_if_vanished(folder, record)
+        records.unwatch(record)
         if record.predates_boot:
             reboot.clean_up(folder, record)
         else:

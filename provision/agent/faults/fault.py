@@ -30,6 +30,14 @@ class Fault(Message):
     def heal(self, folder: str, record: Record) -> None:
         """Undo the fault. This must be safe to call twice, or after a partial injection."""
 
+    def check(self, folder: str, record: Record) -> str:
+        """Return "" if the fault is still in place, or say what happened to it (see watching.py).
+
+        The reason is a phrase such as "its firewall rules were removed". This is called every
+        second, so it must be cheap.
+        """
+        return ""
+
     def is_over(self, folder: str, record: Record) -> bool:
         """Return True if the fault has stopped having an effect without `heal` being called."""
         return False

@@ -33,6 +33,13 @@ class FillDisk(Fault):
             with (disk := Disk(folder)).lock():
                 remove(disk)
 
+    def check(self, folder: str, record: Record) -> str:
+        with (disk := Disk(folder)).lock():
+            disk.check()
+            # After the deadline, healing another fault may delete the file.
+            is_deleted = not (disk.point / NAMES[0]).exists() and record.seconds_left
+        return "the file that filled the disk was deleted" if is_deleted else ""
+
 
 def fill(disk: Disk) -> None:
     disk.check()

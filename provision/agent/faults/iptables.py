@@ -5,9 +5,10 @@ can accept a packet before ours see it. Healing empties and deletes the chains b
 lists a table, because iptables cannot list one that contains a native nftables rule.
 """
 
+import ipaddress
 import re
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import NamedTuple, NotRequired, TypedDict
 
 from provision.agent.commands import run
@@ -51,6 +52,26 @@ class Chain(NamedTuple):
         except OSError:
             return False
         return True
+
+    def rules(self) -> list[str]:
+        """Return the chain's rules, or [] if it is missing or was replaced with native rules."""
+        try:
+            return run(self.program, "-w", "-t", self.table, "-S", self.name).splitlines()[1:]
+        except OSError as error:
+            if re.search("No chain|does not exist|is incompatible", str(error)):
+                return []
+            raise
+
+    def rules_ahead(self) -> list[str] | None:
+        """Return the hook's rules up to the jump to this chain, or None if there is no jump."""
+        try:
+            listing = run(self.program, "-w", "-t", self.table, "-S", self.hook)
+        except TimeoutError:
+            raise
+        except OSError:  # the hook contains a native nftables rule
+            listing = run("nft", "list", "chain", self.family, self.table, self.hook)
+        ahead, jump, _ = listing.partition(f" {self.name}\n")
+        return ahead.splitlines() if jump else None
 
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
@@ -111,6 +132,32 @@ def add(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
                 f" in `table {ours.family} {ours.table}` with a custom priority, rename the chain."
                 f" Otherwise, run `fab doctor`. The error was: {' '.join(str(error).split())}"
             ) from None
+
+
+def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
+    """Return the reason why a fault's rules no longer see its packets, or "" if they do."""
+    for ours, appends in lines(cluster, fault, rules).items():
+        if len(ours.rules()) < len(appends) or (ahead := ours.rules_ahead()) is None:
+            return "its firewall rules were removed or replaced"
+        if any(_bypasses(rule, appends) for rule in ahead):
+            return "a firewall rule that accepts its packets was inserted ahead of it"
+    return ""
+
+
+def _bypasses(rule: str, ours: list[str]) -> bool:
+    """Return True if someone else's rule accepts a peer's packets, whatever their port."""
+    if not rule.endswith((" -j ACCEPT", " accept", "\taccept")) or re.search(r"\blo\b|port", rule):
+        return False
+    named, peers = _networks(rule), _networks(" ".join(ours))
+    return not named or any(one.overlaps(peer) for one in named for peer in peers)
+
+
+def _networks(text: str) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
+    found = []
+    for word in set(text.split()):
+        with suppress(ValueError):
+            found.append(ipaddress.ip_network(word))
+    return found
 
 
 def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:

@@ -1,14 +1,19 @@
 """Apply a network partition on this host."""
 
+import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import TypedDict
 
+from cgroups import processes
 from provision.agent.faults import iptables, nfqueue, tc
 from provision.agent.faults.fault import Fault
 from provision.agent.protocol import OUTDATED, RequestError
 from provision.agent.records.records import Record, Records
+
+#: The rules and the NFQUEUE daemon expire this long after the deadline, even if nothing heals them.
+GRACE_SECONDS = 60.0
 
 
 class Hold(TypedDict):
@@ -57,7 +62,8 @@ class Partition(Fault):
                     f"Packets from {name} are already delayed, and a link can have only one --delay"
                     " at a time. Run `fab heal` first."
                 )
-        return nfqueue.start(self.hold["seconds"], self.hold["delay"], self.hold["jitter"])
+        seconds = self.hold["seconds"] + GRACE_SECONDS
+        return nfqueue.start(seconds, self.hold["delay"], self.hold["jitter"])
 
     def inject(self, folder: str, record: Record) -> None:
         for queue in self.queues:
@@ -72,6 +78,15 @@ class Partition(Fault):
             steps.callback(remove_rules, self.cluster, record.id, self.rules)
             if record.before:
                 steps.callback(nfqueue.stop, *record.before[1:])
+
+    def check(self, folder: str, record: Record) -> str:
+        if time.time() > record.deadline + GRACE_SECONDS:
+            return "the host's clock jumped past its deadline" if record.seconds_left else ""
+        if record.before and not processes.find(*record.before[1:]).is_alive:
+            return "the process that delayed its packets was killed"
+        if self.queues and not tc.exist(self.queues):
+            return "its tc queue was removed"
+        return iptables.check(self.cluster, record.id, self.rules)
 
 
 class StallClients(Fault):
@@ -92,6 +107,9 @@ class StallClients(Fault):
     def heal(self, folder: str, record: Record) -> None:
         for path in map(Path, self.files):
             path.unlink(missing_ok=True)
+
+    def check(self, folder: str, record: Record) -> str:
+        return "" if all(map(Path.exists, map(Path, self.files))) else "its files were deleted"
 
 
 def _with_queue(rule: iptables.Rule, record: Record) -> iptables.Rule:

@@ -53,6 +53,13 @@ class PowerCut(Fault):
     def heal(self, folder: str, record: Record) -> None:
         power_on(folder, ending=[record.id])
 
+    def check(self, folder: str, record: Record) -> str:
+        for program in supervisord.programs(folder):
+            # After the deadline, healing another fault may start the programs.
+            if program["statename"] in ("STARTING", "RUNNING") and record.seconds_left:
+                return f"something else started {program['name']}"
+        return ""
+
 
 class Losses(TypedDict):
     """The outcome of a power cut: each killed program's PID, and the bytes lost from each file."""

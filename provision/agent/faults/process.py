@@ -4,6 +4,7 @@
 never signalled by mistake.
 """
 
+import signal
 from contextlib import suppress
 from typing import ClassVar
 
@@ -12,6 +13,8 @@ from cgroups.processes import Process
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, stopping, supervisord
 from provision.agent.records.records import Record
+
+RESUMED = "something else resumed the process"
 
 
 def identify(folder: str, program: str) -> list[int]:
@@ -29,6 +32,18 @@ def target(record: Record) -> Process:
     if not (main := processes.find(*record.before)).is_alive:
         raise OSError(f"Process {main.pid} exited before it could be signalled. Try again.")
     return main
+
+
+def was_resumed(tree: process_tree.ProcessTree) -> bool:
+    """Return True if one of a paused program's processes has received SIGCONT.
+
+    Pausing leaves a second SIGSTOP pending. SIGCONT discards it, but being killed does not.
+    """
+    return any(
+        not processes.has_signal(one.pid, "ShdPnd", signal.SIGSTOP)
+        and processes.find(one.pid, one.start).state not in f"Tt{processes.GONE}"
+        for one in tree.members()
+    )
 
 
 def _resume(record: Record, *, with_children: bool = False) -> None:
@@ -62,6 +77,13 @@ class Pause(Fault):
     def heal(self, folder: str, record: Record) -> None:
         _resume(record)
 
+    def check(self, folder: str, record: Record) -> str:
+        if not was_resumed(process_tree.of(target(record))):
+            return ""
+        # Stopping a program resumes it, so that it can exit.
+        is_stopping = supervisord.info(folder, self.program)["statename"] == "STOPPING"
+        return "" if is_stopping or self.is_over(folder, record) else RESUMED
+
     def is_over(self, folder: str, record: Record) -> bool:
         return not processes.find(*record.before).is_alive
 
@@ -86,6 +108,11 @@ class Stop(Fault):
         if self.kill:
             stopping.resume_reaper(folder, self.program)
         lifecycle.start(folder, [self.program], ending=[record.id])
+
+    def check(self, folder: str, record: Record) -> str:
+        # After the deadline, healing another fault may start the program.
+        is_started = self.is_over(folder, record) and record.seconds_left
+        return "something else started the program" if is_started else ""
 
     def is_over(self, folder: str, record: Record) -> bool:
         """Return True if the program was restarted externally, for example with supervisorctl."""

@@ -68,6 +68,14 @@ def remove(queues: Sequence[Queue]) -> None:
             steps.callback(_tc, f"qdisc del dev {device} root handle {queue['handle']}:")
 
 
+def exist(queues: Sequence[Queue]) -> bool:
+    """Return True if all the queues are still in place, along with any netem below them."""
+    shown = _tc("qdisc show")
+    patterns = [rf"htb {one['handle']}: dev {re.escape(one['device'])} root" for one in queues]
+    patterns += [rf"netem .* parent {one['handle']}:1 " for one in queues if one["delay"]]
+    return all(re.search(pattern, shown) for pattern in patterns)
+
+
 def root_handles() -> dict[str, str]:
     """Return the handle of each device's root queue, unless it is the kernel's default queue."""
     return {device: handle for handle, device in ROOT_QUEUE.findall(_tc("qdisc show"))}

@@ -66,6 +66,8 @@ class StartPrograms(Request[None]):
         with (records := Records(folder)).lock():
             names = set(map(supervisord.short_name, self.names))
             ending = [record for record in records.all() if kept_down_by(record) in names]
+            for record in ending:
+                records.unwatch(record)
             start(folder, names, [record.id for record in ending])
             for record in ending:
                 records.close(record)

@@ -8,7 +8,7 @@ errors are ignored. Unexpected program exits are logged to `exits.history` in th
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypedDict
@@ -26,6 +26,17 @@ class Lost(TypedDict):
     largest: dict[str, int]
 
 
+class Vanished(TypedDict):
+    """Why a fault disappeared before it was healed.
+
+    `until` is the Unix time until which it was supposed to be active: its deadline, or the time at
+    which someone asked to heal it.
+    """
+
+    reason: str
+    until: float
+
+
 def summarize_losses(shortened: dict[str, int]) -> Lost:
     largest = sorted(shortened.items(), key=lambda item: -item[1])[:NAMED_FILES]
     return Lost(files=len(shortened), largest=dict(largest))
@@ -36,7 +47,8 @@ def add(records: Path, entry: dict[str, Any], name: str = "faults") -> None:
 
     A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
     timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
-    as "pending" or "refused", and a completed power cut has "lost" (see `Lost`). An exit entry is
+    as "pending" or "refused", and a completed power cut has "lost" (see `Lost`). If a fault has
+    "vanished" (see `Vanished`), "ended" is when it was last seen in place. An exit entry is
     {"process", "at", "text"}.
     """
     path, earlier = _files(records, name)
@@ -67,23 +79,32 @@ def read(records: Path, name: str = "faults") -> str:
 
 
 def since(lines: str, start: float) -> list[dict[str, Any]]:
-    """Parse a log and return the faults that were active at or after `start`, oldest first.
+    """Parse a log and return the faults that should have been active at or after `start`.
 
-    See `add` for the format of each fault.
+    The oldest fault comes first. See `add` for the format of each fault.
     """
     faults: dict[str, dict[str, Any]] = {}
     for fault in parse(lines):
         earlier = faults.get(fault["id"], fault)
         if "lost" in earlier:
             fault.setdefault("lost", earlier["lost"])
+        if "vanished" in earlier and "vanished" not in fault:  # its remains were cleaned up
+            continue
         # The entry that follows a pending entry records when the fault actually took effect.
         faults[fault["id"]] = fault | {"began": (fault if "stage" in earlier else earlier)["began"]}
     active = [
         fault
         for fault in faults.values()
-        if fault.pop("stage", "") != "refused" and (fault["ended"] or start) >= start
+        if fault.pop("stage", "") != "refused" and intended_end(fault) >= start
     ]
     return sorted(active, key=lambda fault: float(fault["began"]))
+
+
+def intended_end(fault: Mapping[str, Any]) -> float:
+    """Return when a fault ended or, if it vanished, should have ended. An active one never does."""
+    if "vanished" in fault:
+        return float(fault["vanished"]["until"])
+    return float("inf") if fault["ended"] is None else float(fault["ended"])
 
 
 def parse(lines: str) -> Iterator[dict[str, Any]]:

@@ -1,7 +1,8 @@
 """Store a host's active faults in <data>/run/faults, which only root can read.
 
-Each fault has two files. ID.json contains everything needed to heal the fault, and ID.timer
-identifies its timer process.
+Each fault has up to three files. ID.json contains everything needed to heal the fault, and ID.timer
+identifies its timer process. ID.seen exists while the fault is watched (see faults/watching.py),
+and its modification time is when the fault was last seen in place.
 """
 
 import json
@@ -98,6 +99,27 @@ class Records:
     def exists(self, fault: str) -> bool:
         return (self.folder / f"{fault}.json").exists()
 
+    def watch(self, record: Record) -> None:
+        with suppress(OSError):  # the disk may be full
+            self._seen(record).touch(0o600)
+        self.mark_seen(record, time.time())
+
+    def unwatch(self, record: Record) -> None:
+        self._seen(record).unlink(missing_ok=True)
+
+    def mark_seen(self, record: Record, at: float) -> None:
+        with suppress(OSError):  # the fault is not being watched
+            os.utime(self._seen(record), (at, at))
+
+    def last_seen(self, record: Record) -> float | None:
+        """Return the Unix time at which a fault was last seen, or None if it is not watched."""
+        with suppress(FileNotFoundError):
+            return self._seen(record).stat().st_mtime
+        return None
+
+    def _seen(self, record: Record) -> Path:
+        return self.folder / f"{record.id}.seen"
+
     def note(self, record: Record, **fields: Any) -> None:
         """Append an entry to the fault history log."""
         names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
@@ -110,6 +132,7 @@ class Records:
         while (timer := self.timer(record.id)) and timer.pid != os.getpid():
             timer.send(signal.SIGKILL)
             time.sleep(POLL_SECONDS)
+        self.unwatch(record)
         # Remove the record last, because a timer file without a record would never be found.
         (self.folder / f"{record.id}.timer").unlink(missing_ok=True)
         (self.folder / f"{record.id}.json").unlink(missing_ok=True)

@@ -110,7 +110,7 @@ def test_a_link_is_whole_once_its_process_is_killed(without_netem: TestCluster) 
     queues = "cat /proc/net/netfilter/nfnetlink_queue"
     poll(lambda: not cluster.connector("h2").run(queues).stdout)
     assert passes(cluster, "h1", "h2")
-    heal(cluster)
+    assert "killed" in heal(cluster)["vanished"][0]["reason"]
 
 
 def test_the_process_ends_by_itself(cluster: TestCluster) -> None:

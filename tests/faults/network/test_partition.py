@@ -233,3 +233,22 @@ def test_with_in_python_heals_at_the_end(cluster: TestCluster) -> None:
         python.partition(isolate="h9")
     assert refused.value.exit_code == 2
     assert refused.value.answer["error"]["kind"] == "usage"
+
+
+@pytest.mark.parametrize(
+    ("options", "host", "command", "reason"),
+    [
+        ({}, "h2", "iptables -w -F INPUT", "firewall rules"),
+        ({"rate": "1mbit"}, "h1", "tc qdisc del dev eth0 root", "tc queue"),
+    ],
+)
+def test_a_partition_that_vanishes_is_reported(
+    cluster: TestCluster, options: dict[str, str], host: str, command: str, reason: str
+) -> None:
+    name = partition(cluster, one_way="h1:h2", unmeasured=True, **options)["id"]
+    cluster.connector(host).run(command)
+    assert reason in cluster.fab("faults", "--last", "0").stdout
+    assert cluster.json("status")["faults"] == []
+    answer = heal(cluster)
+    assert answer["healed"] == []
+    assert [(one["id"], one["host"]) for one in answer["vanished"]] == [(name, host)]

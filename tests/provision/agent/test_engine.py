@@ -15,12 +15,14 @@ import pytest
 
 from cgroups import processes
 from provision.agent import commands
-from provision.agent.faults.engine import EndFaults, ListFaults, StartFault
+from provision.agent.faults import watching
+from provision.agent.faults.engine import CheckFaults, EndFaults, ListFaults, StartFault
+from provision.agent.faults.partition import StallClients
 from provision.agent.faults.process import Pause
 from provision.agent.legacy import ShellFault
 from provision.agent.protocol import Request, encode
 from provision.agent.records import history
-from provision.agent.records.records import Records
+from provision.agent.records.records import Record, Records
 from tests.netns import CHECKOUT, poll
 
 #: -S hides all installed packages: the agent needs only the standard library.
@@ -274,6 +276,47 @@ def test_after_a_reboot_it_is_over(data: Data) -> None:
     assert data.list() == []
     data.heal()
     assert data.nothing_left()
+    assert data.history()[0]["vanished"]["reason"] == "the host rebooted"
+
+
+@pytest.mark.parametrize("noticed_by", ["timer", "check", "heal", "replacement"])
+def test_a_fault_that_vanishes_is_logged_and_reported_once(data: Data, noticed_by: str) -> None:
+    fault = StallClients(files=[str(data.broken)])
+    data.begin(fault=fault, seconds=600)
+    if noticed_by != "timer":
+        os.kill(data.timer(), signal.SIGKILL)
+    data.broken.unlink()
+    removed = time.time()
+    if noticed_by == "timer":
+        poll(data.nothing_left, LATE)
+    elif noticed_by == "check":
+        data.call(CheckFaults())
+        assert data.nothing_left()
+    elif noticed_by == "replacement":
+        data.begin(id="x-t-2", fault=fault)
+        data.heal("x-t-2")
+    ending = data.call(EndFaults())
+    assert (ending["ended"], [one["id"] for one in ending["vanished"]]) == ([], ["x-t-1"])
+    logged = data.history(removed)[0]
+    assert logged["began"] <= logged["ended"] <= removed <= logged["vanished"]["until"]
+    assert data.call(EndFaults())["vanished"] == data.history(time.time()) == []
+
+
+def test_a_fault_is_not_checked_while_it_is_injected_or_healed(
+    data: Data, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def check_after(step: Any) -> Any:
+        def run(fault: StallClients, folder: str, record: Record) -> None:
+            before = watching.check(folder, record)
+            step(fault, folder, record)
+            assert before == watching.check(folder, record) == ""
+
+        return run
+
+    for name in ("inject", "heal"):
+        monkeypatch.setattr(StallClients, name, check_after(getattr(StallClients, name)))
+    data.order(fault=StallClients(files=[str(data.broken)]), seconds=600).run(str(data.folder))
+    assert EndFaults().run(str(data.folder))["vanished"] == []
 
 
 def test_a_pause_ends_with_its_process(data: Data) -> None:
@@ -323,7 +366,7 @@ def test_a_waiting_lock_is_not_waited_for_for_ever(
 def test_the_record_of_a_later_version_is_healed(data: Data) -> None:
     # Given a fault whose record, and whose timer's file, say more than this version knows
     data.begin()
-    for path in data.records.folder.iterdir():
+    for path in (data.records.folder / name for name in ("x-t-1.json", "x-t-1.timer")):
         path.write_text(json.dumps(json.loads(path.read_text()) | {"colour": "red"}))
     # Expect it to be listed, and to be healed
     assert [(fault["id"], fault["stale"]) for fault in data.list()] == [("x-t-1", False)]

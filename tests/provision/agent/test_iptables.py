@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from provision.agent.commands import run
-from provision.agent.faults.iptables import Rule, add, remove, remove_shared
+from provision.agent.faults.iptables import Rule, add, check, remove, remove_shared
 from tests.end_to_end.support import inside
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
@@ -79,6 +79,7 @@ def test_rules_come_and_go_beside_native_nftables_rules() -> None:
     run("nft", native)
     # If a fault starts, and another such rule is inserted ahead of it
     add("ab", "partition-3", RULES)
+    assert check("ab", "partition-3", RULES) == ""
     run("nft", native)
     # Expect each fault to remove its own rules and nothing else
     remove("ab", "partition-3", RULES)
@@ -88,3 +89,24 @@ def test_rules_come_and_go_beside_native_nftables_rules() -> None:
     left = run("nft", "list", "ruleset") + run("iptables-legacy-save")
     assert "FL-" not in left
     assert left.count("ct state established accept") == 2
+
+
+@needs_namespaces
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ("iptables -F INPUT", "removed"),
+        ("iptables -t mangle -F; iptables -t mangle -X", "removed"),
+        ("ip6tables -F FL-ab-in-1", "removed"),
+        ("iptables -I INPUT -j ACCEPT", "inserted ahead"),
+        ("iptables -I INPUT -s 198.18.0.0/24 -j ACCEPT", "inserted ahead"),
+        ("iptables -I INPUT -s 10.0.0.0/8 -j ACCEPT; iptables -I INPUT -i lo -j ACCEPT", ""),
+        ("iptables -I INPUT -p tcp --dport 9100 -j ACCEPT; iptables -A INPUT -j ACCEPT", ""),
+        ("iptables -N BANS; iptables -I INPUT -j BANS", ""),
+    ],
+)
+def test_only_changes_that_undo_the_rules_are_reported(change: str, reason: str) -> None:
+    add("ab", "partition-1", RULES)
+    run("sh", "-ec", change)
+    found = check("ab", "partition-1", RULES)
+    assert reason in found if reason else not found
