@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from faultline.faults.answers import Gone, Healed
 from faultline.faults.injection import end_faults, report_vanished
 from faultline.faults.kind import LINKS
@@ -9,9 +11,12 @@ from faultline.faults.network import reachability
 from faultline.faults.report import FaultReport, NoEffectError
 from faultline.faults.table import KINDS
 from provision.agent.faults.engine import EndFaults, Ending
+from provision.agent.faults.partition import RemoveRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.connect.agent import ignore_unprovisioned
+from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.inventory.model import Inventory
+from provision.inventory.model import Host, Inventory
 from provision.reporting.exit_codes import UsageError
 from provision.reporting.formats import format_list
 from provision.reporting.result import Listener
@@ -55,10 +60,28 @@ def heal(
                 report.say(f"Faults may still be active on {format_list(failed)}.")
             else:
                 report.say(f"{state}, so there is nothing to heal.")
+        if not ids and capabilities(inventory).has_firewall:
+            _remove_restored_rules(hosts, report, by_host)
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {inventory.redis.port, *(port for _, f in ended for port in f["ports"])}
             _check_connectivity(hosts, report, sorted(ports), by_host)
     return report
+
+
+def _remove_restored_rules(hosts: Hosts, report: FaultReport[Healed], names: Iterable[str]) -> None:
+    def remove(host: Host) -> list[str]:
+        with ignore_unprovisioned():
+            return hosts.call(host, RemoveRestoredRules(cluster=hosts.inventory.cluster.name))
+        return []
+
+    for host, chains in report.succeeded(
+        hosts.each(remove, map(hosts.inventory.host, names))
+    ).items():
+        if chains:
+            report.listener.warn(
+                f"{host}: Removed the rules of an earlier partition, which a saved firewall ruleset"
+                f" had restored. Delete {format_list(chains)} from that ruleset."
+            )
 
 
 def _check_connectivity(

@@ -18,7 +18,7 @@ MESSAGES = {
     "faults.clients": ("KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),
     "faults.word_count": ("ArmCrashPoint", "WipeRedis"),
-    "faults.partition": ("Partition", "StallClients"),
+    "faults.partition": ("Partition", "StallClients", "RemoveRestoredRules"),
     "faults.interfaces": ("ListInterfaces",),
     "faults.power": ("PowerCut", "FinishPowerCut"),
     "faults.full_disk": ("FillDisk",),

@@ -31,9 +31,13 @@ from provision.inventory.units import describe_duration
 #: The base for tc queue handles, to which 12 bits of the fault's tag are added. The kernel uses 0
 #: and 1, and allocates its own handles starting at 0x8000.
 HANDLE = 0xE000
-#: The ICMPv6 types that every connection depends on, including SSH: packet too big, multicast
-#: listener discovery, and neighbor discovery, which is IPv6's equivalent of ARP.
-ESSENTIAL_ICMPV6 = (2, 130, 131, 133, 134, 135, 136, 143)
+#: The ICMPv6 messages that every connection depends on, including SSH: packet too big, neighbor
+#: discovery (IPv6's equivalent of ARP) and multicast listener discovery. The last is matched by its
+#: destination, because nft 1.0.6 cannot load a ruleset that it saved with those types.
+ESSENTIAL_ICMPV6 = (
+    *(f"--icmpv6-type {number}" for number in (2, 133, 134, 135, 136)),
+    "-d ff00::/8",
+)
 
 
 @dataclass(frozen=True)
@@ -157,7 +161,7 @@ def _rules(
     if not capabilities(coverage.inventory).is_local:
         ssh |= {f"-p tcp {own} {port}" for port in coverage.ssh_ports(host)}
         ssh |= {f"-p tcp {other} {port}" for peer in peers for port in coverage.ssh_ports(peer)}
-    icmp = [f"-p ipv6-icmp --icmpv6-type {number}" for number in ESSENTIAL_ICMPV6]
+    icmp = [f"-p ipv6-icmp {match}" for match in ESSENTIAL_ICMPV6]
     addresses, rules = coverage.addresses(host, peers), []
     for ipv6, exempt in ((False, sorted(ssh)), (True, sorted(ssh) + icmp)):
         if family := [address for address in addresses if (":" in address) == ipv6]:

@@ -3,11 +3,16 @@
 Each fault has its own chains. INPUT and OUTPUT jump to these chains first, so that no other rule
 can accept a packet before ours see it. Healing empties and deletes the chains by name. It never
 lists a table, because iptables cannot list one that contains a native nftables rule.
+
+Someone may save the ruleset during a fault and load it later. Every rule must therefore survive
+`nft list ruleset`, and each chain starts with a rule that skips the rest after the deadline.
 """
 
 import ipaddress
+import math
 import re
-from collections.abc import Sequence
+import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import NamedTuple, NotRequired, TypedDict
 
@@ -121,11 +126,15 @@ def lines(cluster: str, fault: str, rules: Sequence[Rule]) -> dict[Chain, list[s
     return found
 
 
-def add(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
-    """Create a fault's chains and rules."""
+def add(cluster: str, fault: str, rules: Sequence[Rule], until: float) -> None:
+    """Create a fault's chains and rules, which stop matching at the Unix time `until`."""
+    expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
     for ours, appends in lines(cluster, fault, rules).items():
+        create = f"-N {ours.name}", *appends, f"-I {ours.hook} 1 -j {ours.name}"
+        expire = f"-I {ours.name} 1 -m time --datestart {expiry} -j RETURN"
         try:
-            ours.change(f"-N {ours.name}", *appends, f"-I {ours.hook} 1 -j {ours.name}")
+            if not ours.try_change(*create, expire):  # some kernels lack the time match
+                ours.change(*create)
         except OSError as error:
             raise type(error)(
                 f"Could not add {ours.program} rules to {ours.hook}. If nftables defines that chain"
@@ -137,7 +146,8 @@ def add(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
 def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
     """Return the reason why a fault's rules no longer see its packets, or "" if they do."""
     for ours, appends in lines(cluster, fault, rules).items():
-        if len(ours.rules()) < len(appends) or (ahead := ours.rules_ahead()) is None:
+        present = [rule for rule in ours.rules() if "--datestart" not in rule]
+        if len(present) < len(appends) or (ahead := ours.rules_ahead()) is None:
             return "its firewall rules were removed or replaced"
         if any(_bypasses(rule, appends) for rule in ahead):
             return "a firewall rule that accepts its packets was inserted ahead of it"
@@ -165,6 +175,27 @@ def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
     with ExitStack() as steps:
         for ours in lines(cluster, fault, rules):
             steps.callback(ours.delete)
+
+
+def chains(cluster: str) -> set[Chain]:
+    """Return the chains of a cluster's faults, including any that a saved ruleset brought back."""
+    ours, found = rf"FL-{re.escape(cluster)}-(in|out)-[0-9a-f]{{6}}", set()
+    for family, table, listing in _tables():
+        for match in re.finditer(rf"^(?::|\tchain )({ours}) ", listing, re.M):
+            found.add(Chain(family, table, f"{match[2].upper()}PUT", match[1]))
+    return found
+
+
+def _tables() -> Iterator[tuple[str, str, str]]:
+    """Yield each table's family, name and listing. Neither tool can list every kind of table."""
+    for family in ("ip", "ip6"):
+        with suppress(OSError):
+            for table, listing in re.findall(
+                r"(?ms)^\*(\w+)$(.*?)^COMMIT", run(f"{family}tables-save")
+            ):
+                yield family, table, listing
+    with suppress(OSError):
+        yield from re.findall(r"(?ms)^table (ip6?) (\w+) (.*?)^}", run("nft", "list", "chains"))
 
 
 def remove_shared(cluster: str, fault: str, rules: Sequence[Rule]) -> None:

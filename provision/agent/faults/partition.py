@@ -9,7 +9,7 @@ from typing import TypedDict
 from cgroups import processes
 from provision.agent.faults import iptables, nfqueue, tc
 from provision.agent.faults.fault import Fault
-from provision.agent.protocol import OUTDATED, RequestError
+from provision.agent.protocol import OUTDATED, Request, RequestError
 from provision.agent.records.records import Record, Records
 
 #: The rules and the NFQUEUE daemon expire this long after the deadline, even if nothing heals them.
@@ -68,7 +68,8 @@ class Partition(Fault):
     def inject(self, folder: str, record: Record) -> None:
         for queue in self.queues:
             tc.add(queue)
-        iptables.add(self.cluster, record.id, [_with_queue(rule, record) for rule in self.rules])
+        rules = [_with_queue(rule, record) for rule in self.rules]
+        iptables.add(self.cluster, record.id, rules, record.deadline + GRACE_SECONDS)
 
     def heal(self, folder: str, record: Record) -> None:
         remove_rules = iptables.remove_shared if self.shared_chains else iptables.remove
@@ -87,6 +88,23 @@ class Partition(Fault):
         if self.queues and not tc.exist(self.queues):
             return "its tc queue was removed"
         return iptables.check(self.cluster, record.id, self.rules)
+
+
+class RemoveRestoredRules(Request[list[str]]):
+    """Remove the rules of ended partitions that a saved ruleset brought back.
+
+    Return the names of their chains.
+    """
+
+    cluster: str
+
+    def run(self, folder: str) -> list[str]:
+        chains = iptables.chains(self.cluster)  # first, because a record precedes its chains
+        active = tuple(record.id.rpartition("-")[2] for record in Records(folder).all())
+        restored = [chain for chain in chains if not chain.name.endswith(active)]
+        for chain in restored:
+            chain.delete()
+        return sorted({chain.name for chain in restored})
 
 
 class StallClients(Fault):

@@ -72,6 +72,25 @@ def test_every_address_is_covered(wired: TestCluster, options: dict[str, Any]) -
     poll(lambda: arriving(wired, 1, 2) == PREFIXES)
 
 
+@pytest.mark.needs("nftables")
+def test_a_ruleset_saved_during_a_partition_loads_and_heals(wired: TestCluster) -> None:
+    run = wired.connector("h1").run
+    for options in ({}, {"port": PORT, "loss": 30, "rate": "1mbit"}):
+        partition(wired, one_way="h1:h2,h2:h1", unmeasured=True, **options)
+    partition(wired, links="h1:h2", unmeasured=True)
+    saved = {
+        "iptables-restore": run("iptables-save").stdout,
+        "ip6tables-restore": run("ip6tables-save").stdout,
+        "nft -f -": f"flush ruleset\n{run('nft list ruleset').stdout}",
+    }
+    heal(wired)
+    for load, ruleset in saved.items():
+        run(load, stdin=ruleset)
+        assert "saved firewall ruleset" in wired.fab("heal").stderr
+        assert "FL-" not in run("nft list ruleset").stdout
+    run("nft flush ruleset")
+
+
 def test_every_device_is_shaped_or_named(wired: TestCluster) -> None:
     # Given a rate limit; expect the second device to apply it to each address
     run = wired.connector("h1").run

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
+import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
 from provision.agent.commands import run
-from provision.agent.faults.iptables import Rule, add, check, remove, remove_shared
+from provision.agent.faults.iptables import Rule, add, chains, check, remove, remove_shared
 from tests.end_to_end.support import inside
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
 
+LATER = time.time() + 86_400
 RULES = [
     Rule(table="filter", hook="INPUT", text="-s 198.18.0.9 -j DROP"),
     Rule(table="filter", hook="OUTPUT", text="-d 198.18.0.9 -j DROP"),
@@ -29,7 +33,7 @@ def _network(
     """Run the test in a new network namespace, where `iptables` is of this kind."""
     name = unique_name()
     for program in ("iptables", "ip6tables"):
-        for suffix in ("", "-restore"):
+        for suffix in ("", "-restore", "-save"):
             link = tmp_path / f"{program}{suffix}"
             link.symlink_to(f"/usr/sbin/{program}-{request.param}{suffix}")
     monkeypatch.setenv("PATH", f"{tmp_path}:/usr/sbin:/usr/bin:/sbin:/bin")
@@ -53,7 +57,7 @@ def test_rules_come_and_go_beside_others() -> None:
     before = show()
     faults = [("ab-in", "partition-1"), ("ab", "partition-2"), ("ab", "partition-3")]
     for cluster, fault in faults:
-        add(cluster, fault, RULES)
+        add(cluster, fault, RULES, LATER)
     rules = show()
     assert [rules.count(fault) for _, fault in faults] == [4, 4, 4]
     for number, (cluster, fault) in enumerate(faults, 1):
@@ -78,7 +82,7 @@ def test_rules_come_and_go_beside_native_nftables_rules() -> None:
         run("iptables", "-w", "-A", "FL-ab-in", "-m", "comment", "--comment", fault, "-j", "DROP")
     run("nft", native)
     # If a fault starts, and another such rule is inserted ahead of it
-    add("ab", "partition-3", RULES)
+    add("ab", "partition-3", RULES, LATER)
     assert check("ab", "partition-3", RULES) == ""
     run("nft", native)
     # Expect each fault to remove its own rules and nothing else
@@ -106,7 +110,28 @@ def test_rules_come_and_go_beside_native_nftables_rules() -> None:
     ],
 )
 def test_only_changes_that_undo_the_rules_are_reported(change: str, reason: str) -> None:
-    add("ab", "partition-1", RULES)
+    add("ab", "partition-1", RULES, LATER)
     run("sh", "-ec", change)
     found = check("ab", "partition-1", RULES)
     assert reason in found if reason else not found
+
+
+@needs_namespaces
+def test_a_cluster_finds_only_its_own_chains() -> None:
+    for cluster in ("ab", "ab-in"):
+        add(cluster, "partition-1a2b3c", RULES, LATER)
+    found = chains("ab")
+    assert len(found) == len(RULES)
+    assert {one.name for one in found} == {"FL-ab-in-1a2b3c", "FL-ab-out-1a2b3c"}
+
+
+@needs_namespaces
+@pytest.mark.parametrize("seconds", [-10, 86_400])
+def test_rules_only_apply_until_their_deadline(seconds: float) -> None:
+    run("ip", "link", "set", "lo", "up")
+    drop = Rule(table="filter", hook="OUTPUT", text="-d 127.0.0.1 -j DROP")
+    add("ab", "partition-1", [drop], time.time() + seconds)
+    expected = pytest.raises(PermissionError) if seconds > 0 else nullcontext()
+    with socket.socket(type=socket.SOCK_DGRAM) as own, expected:
+        own.bind(("127.0.0.1", 0))
+        own.sendto(b"x", own.getsockname())
