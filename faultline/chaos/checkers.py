@@ -27,7 +27,7 @@ from faultline.chaos.scenario import NONE
 from faultline.history.evidence import Circumstances, Fault, gather
 from faultline.history.inconclusive import last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation
-from faultline.history.verdict import INVALID, Verdict
+from faultline.history.verdict import INVALID, Verdict, abridged
 
 #: Marks a revision that may remove text, so that earlier counts may exceed the final counts.
 SHRINKS = "shrinks"
@@ -287,12 +287,17 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
     planned, vanished = faults(history), _of(history, "vanished")
     hits = [_as_fault(fault, vanished) for fault in planned if fault.result == OK]
     finals = [replace(one, kind="read") for one in history if one.kind == "final"]
-    asked = [*client_reads(history), *finals]
+    # A failed read has no response. Its reason is in `value`, so it would look like a refusal.
+    asked = [
+        one if one.result == OK else replace(one, result=UNKNOWN)
+        for one in (*client_reads(history), *finals)
+    ]
     evidence = gather(asked, Circumstances(hits))
     unknown_reason, note = last_fault(asked, evidence) if asked else ("", "")
     if planned and not hits:
         unknown_reason = "no fault took effect, so the run proves nothing"
     caveat = _caveat(history)
+    notes = abridged([*filter(None, [note]), *(one.of for one in _of(history, "note"))])
     verdict = Verdict.of(
         [text for check in checks.values() for text in check.wrong],
         [
@@ -303,7 +308,7 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
         f"the cluster recovered, but {caveat}" if caveat else "all checks passed",
     )
     return {
-        **replace(verdict, evidence=replace(evidence, notes=[note] if note else [])).as_json(),
+        **replace(verdict, evidence=replace(evidence, notes=notes)).as_json(),
         "caveat": caveat,
         "findings": {name: check.wrong for name, check in checks.items()},
         "seen": {name: check.seen for name, check in checks.items()},

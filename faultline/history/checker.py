@@ -54,10 +54,12 @@ def judge(
     unknown = [*vanished, *gaps, *left_out]
     problems = [*check_keys(keys, kinds, clients, deadline)]
     caveats = [UNSHARED] if _has_no_shared_key(history, clients) else []
+    caveats += inconclusive.refused_clients(history, evidence, clients)
     caveats += (one.reason for _, one in problems if one.verdict == VALID)
     if violations := [one for _, one in problems if one.verdict == INVALID]:
         found = Verdict.of_violations(violations)
         caveats += vanished
+        caveats += (one.reason for _, one in problems if one.verdict == UNKNOWN)
     else:
         unclear = {key for key, one in problems if one.verdict == UNKNOWN}
         reasons = [one.reason for _, one in problems if one.verdict == UNKNOWN]
@@ -70,7 +72,8 @@ def judge(
             unknown += _unseen_changes({key: keys[key] for key in keys if key not in unclear})
         elif history:
             error = quote_errors(history)
-            unknown.append(f"no operation got a response ({len(history):,} attempted){error}")
+            outcome = inconclusive.none_served(history)
+            unknown.append(f"no operation {outcome} ({len(history):,} attempted){error}")
         if not unknown and not any(one.kind in kinds for one in history):
             missing = f"the history contains no {format_list(kinds, 'or')} operations"
             unknown.append(missing if history else NOTHING)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from faultline.history.operation import FAIL, OK, READS, Operation, shortened
+from faultline.history.operation import OK, Operation, shortened
 
 #: A fault on one host, as reported by `fab faults` (began, ended, host, target and text).
 Fault = Mapping[str, Any]
@@ -18,7 +18,7 @@ ROWS = 6
 
 
 class Tally(NamedTuple):
-    """Operation counts by outcome. ``refused`` counts updates that definitely had no effect."""
+    """Operation counts by outcome. ``refused`` counts the ones that were rejected."""
 
     answered: int = 0
     refused: int = 0
@@ -130,8 +130,7 @@ def gather(history: Sequence[Operation], given: Circumstances) -> Evidence:
     counts.update((client, [0, 0, 0]) for client in given.clients)
     begins: tuple[list[float], ...] = [], [], []
     for one in history:
-        is_refused = one.result == FAIL and one.kind not in READS
-        column = 0 if one.result == OK else 1 if is_refused else 2
+        column = 0 if one.result == OK else 1 if one.was_refused else 2
         counts[one.process][column] += 1
         begins[column].append(one.began)
     for times in begins:

@@ -14,6 +14,7 @@ from faultline.history.errors import quote_errors
 from faultline.history.evidence import Evidence, Fault
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation
 from faultline.history.values import canonical
+from provision.reporting.formats import format_times
 
 #: How many trailing failures per client, and unobserved updates per key, can be put down to chance.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10
@@ -25,9 +26,31 @@ OUTAGE_SECONDS = 0.2
 LATE_SECONDS = 5.0
 
 
-def got_response(operation: Operation) -> bool:
-    """Return True if an operation got a response, even if it was a rejected compare-and-swap."""
+def was_served(operation: Operation) -> bool:
+    """Return True if an operation succeeded, or was a compare-and-swap whose comparison failed."""
     return operation.result == OK or (operation.result, operation.kind) == (FAIL, "swap")
+
+
+def none_served(operations: Sequence[Operation]) -> str:
+    """Complete "no operation ..." for operations that all failed."""
+    refused = any(one.was_refused for one in operations)
+    return "succeeded" if refused else "got a response"
+
+
+def refused_clients(
+    history: Sequence[Operation], evidence: Evidence, expected: Sequence[str]
+) -> Iterator[str]:
+    """Yield a caveat for each client that only got refusals, as the client of a follower does."""
+    refusals: dict[str, list[Operation]] = {
+        name: [] for name, tally in evidence.clients.items() if tally.refused and not tally.answered
+    }
+    for operation in history if refusals else ():
+        if operation.process in refusals and operation.was_refused:
+            refusals[operation.process].append(operation)
+    for name, refused in refusals.items():
+        if (len(refused) > RENAMED_TRIES or name in expected) and not any(map(was_served, refused)):
+            times = format_times(len(refused))
+            yield f"client {name} was refused {times} and never succeeded{quote_errors(refused)}"
 
 
 def silent_clients(
@@ -42,7 +65,7 @@ def silent_clients(
     tried: dict[str, list[Operation]] = {
         name: []
         for name, tally in evidence.clients.items()
-        if not tally.answered and (sum(tally) > 1 or name in expected)
+        if not (tally.answered or tally.refused) and (sum(tally) > 1 or name in expected)
     }
     first_timeout = math.inf
     for operation in history if tried else ():
@@ -55,7 +78,7 @@ def silent_clients(
         is_renamed = is_renamed and all(one.began >= first_timeout for one in operations)
         if not operations:
             yield f"client {name} recorded no operations"
-        elif not is_renamed and not any(map(got_response, operations)):
+        elif not is_renamed:
             yield f"client {name} never got a response{quote_errors(operations)}"
 
 
@@ -81,9 +104,18 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     The clients may simply have stopped while a fault was active. The outage is therefore ignored if
     it is at most three times as long as an earlier outage that the system recovered from. ``unit``
     is the word to use for the operations in the message.
+
+    A client that was already being refused while others succeeded, such as the client of a
+    follower, says nothing about an outage.
     """
     last = max((one.ended for one in operations if one.result == OK), default=math.inf)
-    unanswered = [one for one in operations if one.began > last and not got_response(one)]
+    unanswered = [one for one in operations if one.began > last and not was_served(one)]
+    if any(one.was_refused for one in unanswered):
+        before = sorted((one for one in operations if one.ended <= last), key=attrgetter("ended"))
+        is_refused = {one.process: one.was_refused and not was_served(one) for one in before}
+        unanswered = [
+            one for one in unanswered if not (one.was_refused and is_refused.get(one.process))
+        ]
     clients = {one.process for one in unanswered}
     if len(unanswered) <= min(LAST_TRIES * len(clients), len(operations) - len(unanswered)):
         return ""
@@ -91,7 +123,9 @@ def last_outage(operations: Sequence[Operation], unit: str) -> str:
     earlier = _longest_outage([one for one in operations if one.ended <= last])
     if earlier >= OUTAGE_SECONDS and seconds <= 3 * earlier:
         return ""
-    return f"the last {len(unanswered):,} {unit} got no response{quote_errors(unanswered)}"
+    outcomes = {"were refused" if one.was_refused else "got no response" for one in unanswered}
+    outcome = " or ".join(sorted(outcomes))
+    return f"the last {len(unanswered):,} {unit} {outcome}{quote_errors(unanswered)}"
 
 
 def _longest_outage(operations: Sequence[Operation]) -> float:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from faultline.history.counters.totals import check_counter
 from faultline.history.errors import quote_errors
-from faultline.history.inconclusive import got_response
+from faultline.history.inconclusive import none_served, was_served
 from faultline.history.linearizability.registers import check_register
 from faultline.history.operation import COUNTERS, KINDS, OK, READS, REGISTERS, SETS, Operation
 from faultline.history.sets import check_set
@@ -54,7 +54,7 @@ def check_keys(
 ) -> Iterator[tuple[Key, Verdict]]:
     """Yield each problem along with its key. A valid verdict is only a caveat.
 
-    Registers can be slow to check, so they come last, and only the first invalid one is reported.
+    Registers can be slow to check, so they come last.
     If a key's model is not covered by ``kinds``, a violation only makes that key inconclusive.
     """
     asked = {_MODELS.get(kind) for kind in kinds}
@@ -63,8 +63,6 @@ def check_keys(
         for found in _check_key(key, keys[key], clients, deadline):
             if model in asked:
                 yield key, found
-                if model == REGISTERS and found.verdict == INVALID:
-                    return
             elif not found:
                 reason = f"{name} was excluded from this check, but its verdict is {found!r}"
                 yield key, Verdict(UNKNOWN, reason)
@@ -75,8 +73,8 @@ def _check_key(
 ) -> list[Verdict]:
     model, name = key
     if not any(one.result == OK for one in operations):
-        reason = f"no operation on {name} got a response{quote_errors(operations)}"
-        return [] if any(map(got_response, operations)) else [Verdict(UNKNOWN, reason)]
+        reason = f"no operation on {name} {none_served(operations)}{quote_errors(operations)}"
+        return [] if any(map(was_served, operations)) else [Verdict(UNKNOWN, reason)]
     if model == COUNTERS:
         return [*check_counter(name, operations, clients, deadline)]
     values = (one.value for one in operations if type(one.value) is not int)

@@ -40,6 +40,7 @@ class Operation:
     - ``result``: "ok", "fail" (it had no effect) or "unknown" (it may have had an effect).
     - ``value``: the value written or read, the amount of an increment, or [old, new] for a swap.
     - ``error``: why the operation did not succeed.
+    - ``refused``: True for a read that was rejected with an ``error``. See `was_refused`.
     """
 
     process: str
@@ -50,10 +51,19 @@ class Operation:
     result: str
     value: Any = None
     error: str = ""
+    refused: bool = False
 
     def fail(self, reason: str = "") -> None:
         """Mark the operation as failed. Only call this if it definitely had no effect."""
-        self.result, self.error = FAIL, reason
+        self.result, self.error, self.refused = FAIL, reason, self.kind in READS
+
+    @property
+    def was_refused(self) -> bool:
+        """True if the operation was rejected, rather than left without a response.
+
+        A read has no effect either way, so one that times out also fails, but with an error.
+        """
+        return self.result == FAIL and (self.refused or self.kind not in READS or not self.error)
 
     def __str__(self) -> str:
         """Describe the operation, such as `write x 5`, `swap x 5 -> 6` or `read x: 6`."""
@@ -66,8 +76,11 @@ class Operation:
         return f"{self.kind} {self.of}{separator}{shortened(value)}"
 
     def line(self) -> str:
-        """Serialize the operation as JSON, omitting ``error`` if it is empty."""
-        fields = {name: value for name, value in vars(self).items() if name != "error" or value}
+        """Serialize the operation as JSON, omitting the optional fields that are not set."""
+        optional = ("error", "refused")
+        fields = {
+            name: value for name, value in vars(self).items() if name not in optional or value
+        }
         return json.dumps(fields | {"value": plain(self.value)})
 
 
@@ -86,6 +99,7 @@ class _Line(msgspec.Struct, gc=False):
     result: str
     value: Any = ...
     error: Any = None
+    refused: Any = None
 
 
 _decode = msgspec.json.Decoder(_Line).decode
@@ -134,6 +148,7 @@ def _operation(text: str, strict: bool) -> Operation:
         intern(line.result),
         None if line.value is ... else line.value,
         str(line.error or ""),
+        line.refused is True,
     )
 
 

@@ -107,7 +107,7 @@ class History:
         try:
             yield operation
             if operation.value is ... and operation.result == OK:
-                operation.fail("the block did not set a value")
+                operation.result, operation.error = FAIL, "the block did not set a value"
             elif isinstance(operation.value, Iterator):  # a lazy result may still send requests
                 operation.value = list(operation.value)
         except BaseException as error:

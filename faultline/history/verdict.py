@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
 from faultline.history.evidence import Circumstances, Evidence
-from faultline.history.operation import FAIL, OK, Operation
+from faultline.history.operation import OK, Operation
 from provision.reporting.result import Result
 
 VALID, INVALID, UNKNOWN = "valid", "invalid", "unknown"
@@ -83,7 +83,7 @@ class Verdict:
         width = max((len(operation.process) for operation in self.witness), default=0)
         lines = [
             f"{one.began - zero:8.3f} to {one.ended - zero:.3f} s  {one.process:{width}}  {one}"
-            + {OK: "", FAIL: " (refused)"}.get(one.result, " (no response)")
+            + ("" if one.result == OK else " (refused)" if one.was_refused else " (no response)")
             for one in self.witness
         ]
         return "\n".join([repr(self), *lines, *self.evidence.lines(zero)])

@@ -10,6 +10,7 @@ import pytest
 
 from faultline.history.checker import judge
 from faultline.history.operation import FAIL, OK, REGISTERS, SETS, UNKNOWN, Operation
+from faultline.history.recording import History
 
 
 def done(
@@ -226,3 +227,54 @@ def test_a_verdict_points_out_that_no_key_was_shared() -> None:
         assert repr(verdict).endswith("but no two clients shared a key")
     assert not judge(SOUND + GOOD_SET).evidence.notes
     assert not judge([*separate, done(20, "read", 9, client="b")]).evidence.notes
+
+
+@pytest.mark.parametrize(
+    ("update", "read"), [("add", "read_all"), ("increment", "read_counter"), ("write", "read")]
+)
+def test_a_client_that_is_always_refused_is_only_a_caveat(update: str, read: str) -> None:
+    history = [done(0, update, 1), done(5, read, [1] if update == "add" else 1)]
+    history += (done(at, update, 2, FAIL, "follower") for at in range(1, 20))
+    history.append(done(0.5, update, 2, FAIL, "follower"))
+    history.append(replace(done(0.7, "write", 2, UNKNOWN, "follower", "y"), ended=0.8))
+    history += pairs(range(1, 2), key="y")
+    verdict = judge(history)
+    assert verdict
+    assert "client follower was refused 20 times and never succeeded: down" in verdict.reason
+
+
+def test_refusals_are_not_called_missing_responses() -> None:
+    refused = [done(at, "write", at, FAIL) for at in range(10, 20)]
+    assert "the last 10 operations were refused" in judge(SOUND + refused).reason
+    assert "no operation succeeded" in judge(refused).reason
+    assert "no operation on y succeeded" in judge([done(0, "add", 1, FAIL, key="y"), *SOUND]).reason
+
+
+@pytest.mark.parametrize("method", ["read", "read_all", "read_counter"])
+def test_a_refused_read_is_told_apart_from_an_unanswered_one(method: str) -> None:
+    history = History()
+    for reason in ("", "not the leader"):
+        with getattr(history, method)("x") as read:
+            read.fail(reason)
+    with getattr(history, method)("x"):
+        raise TimeoutError
+    assert history.judge().evidence.total == (0, 2, 1)
+
+
+def test_every_invalid_register_is_reported() -> None:
+    history = [
+        one for key in "xy" for one in (*pairs(range(2), key=key), done(3, "read", 0, key=key))
+    ]
+    verdict = judge(history)
+    assert {one.of for one in verdict.witness} == {"x", "y"}
+    assert verdict.reason.count("not linearizable") == 2
+
+
+def test_a_valid_counter_says_what_was_not_checked() -> None:
+    updates = [done(0, "increment", 5), done(2, "increment", -1)]
+    verdict = judge([*updates, done(1, "read_counter", 0), done(3, "read_counter", 4)])
+    assert verdict
+    assert verdict.evidence.notes == [
+        "lost increments and decrements of x could have cancelled out",
+        "only the final reads of x had to be up to date, not 1 earlier read",
+    ]

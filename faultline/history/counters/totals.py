@@ -57,6 +57,20 @@ def check_counter(
             f"unanswered increments allow {name} to end between {total + unanswered.low:,} and"
             f" {total + unanswered.high:,}",
         )
+    if finals and not wrong:
+        yield from _unchecked(name, operations, finals)
+
+
+def _unchecked(
+    name: str, operations: Sequence[Operation], finals: Sequence[Operation]
+) -> Iterator[Verdict]:
+    """Yield a caveat for each kind of error that a correct final total does not rule out."""
+    amounts = [one.value for one in operations if one.kind not in READS and one.result == OK]
+    if amounts and min(amounts) < 0 < max(amounts):
+        yield Verdict(VALID, f"lost increments and decrements of {name} could have cancelled out")
+    if earlier := sum(one.kind in READS and one.result == OK for one in operations) - len(finals):
+        reads = plural(earlier, "earlier read")
+        yield Verdict(VALID, f"only the final reads of {name} had to be up to date, not {reads}")
 
 
 def is_increment_seen(operations: Sequence[Operation]) -> bool:
