@@ -21,6 +21,11 @@ PAGE = """<!DOCTYPE html>
 """
 
 
+def _literal(text: str) -> str:
+    """Escape text so that plotly shows it as is, without tags, entities or %{templates}."""
+    return escape(text, quote=False).replace("%{", "&#37;{")
+
+
 def draw(timeline: Timeline) -> str:
     """Render a timeline and return the HTML."""
     panels, lanes = chart.panels(timeline), chart.lanes(timeline, CHARACTER)
@@ -38,7 +43,7 @@ def draw(timeline: Timeline) -> str:
         for line in panel.lines:
             x, y = chart.steps(line, timeline)
             figure.add_trace(
-                Scatter(x=x, y=y, name=line.label, mode="lines",
+                Scatter(x=x, y=y, name=_literal(line.label), mode="lines",
                         line={"shape": "vh", "color": line.colour},
                         fill="tozeroy" if line.is_filled else None, yhoverformat=",.3~r",
                         legendgroup=panel.title, legendgrouptitle_text=panel.title),
@@ -52,7 +57,7 @@ def draw(timeline: Timeline) -> str:
     axis = f"x{len(heights)}"
     figure.update_traces(xaxis=axis)
     figure.update_xaxes(range=[0, timeline.length], hoverformat=".1f")
-    figure.update_xaxes(title_text=timeline.axis, row=len(heights))
+    figure.update_xaxes(title_text=_literal(timeline.axis), row=len(heights))
     top = 1 - heights[0] / height  # the panels start below the events
     across = {"xref": axis, "yref": "paper", "y0": 0, "y1": top, "layer": "below"}
     for colour, at, until in chart.bands(timeline):
@@ -62,12 +67,12 @@ def draw(timeline: Timeline) -> str:
             type="line", x0=at, x1=at, line={"color": chart.RED, "dash": "dot"}, **across
         )
     figure.update_annotations(x=0, xanchor="left", font_size=14)  # the panels' titles
-    finding = escape(timeline.finding, quote=False)
+    finding = _literal(timeline.finding)
     if finding:
         finding = f'<br><sup style="color: {chart.RED}">{finding}</sup>'
     figure.update_layout(
         plot_bgcolor="rgba(0, 0, 0, 0)",  # otherwise panels hide the bands below
-        title={"text": f"<b>{escape(timeline.title)}</b>{finding}", "x": 0.01},
+        title={"text": f"<b>{_literal(timeline.title)}</b>{finding}", "x": 0.01},
         height=height + REST,
         template="plotly_white",
         hovermode="x unified",
@@ -98,14 +103,14 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
         steps = range(0, int(event["until"] - event["at"]) + 1, 1 + int(timeline.length / 2000))
         x = [*(event["at"] + step for step in steps), event["until"]]
         text = [""] * len(x)
-        text[0 if label.text_at == event["at"] else -1] = event["text"]
+        text[0 if label.text_at == event["at"] else -1] = _literal(event["text"])
         # plotly 6 rejects the shorter #rrggbbaa notation.
         red, green, blue = bytes.fromhex(chart.colour(event["kind"]).removeprefix("#"))
         figure.add_trace(
             Scatter(x=x, y=[label.lane] * len(x), mode="lines+text", text=text, showlegend=False,
                     textposition="middle left" if label.is_before else "middle right",
                     line={"color": f"rgba({red}, {green}, {blue}, 0.47)", "width": 15},
-                    hovertemplate=event["text"], name=event["host"]),
+                    hovertemplate=_literal(event["text"]), name=_literal(event["host"])),
             1, 1,
         )  # fmt: skip
     moments = [event for event in timeline.events if event["until"] is None]
@@ -115,12 +120,12 @@ def _events(figure: Figure, timeline: Timeline, lanes: chart.Lanes) -> None:
             Scatter(x=[event["at"] for event in marked],
                     y=[lanes.first[event["host"]] for event in marked], mode="markers",
                     marker={"color": mark.colour, "symbol": mark.plotly, "size": 10},
-                    name=mark.label, legendgroup="events", legendgrouptitle_text="events",
-                    text=[f"{event['host']}: {event['text']}" for event in marked],
+                    name=_literal(mark.label), legendgroup="events", legendgrouptitle_text="events",
+                    text=[_literal(f"{event['host']}: {event['text']}") for event in marked],
                     hovertemplate="%{text}"),
             1, 1,
         )  # fmt: skip
     figure.update_yaxes(
-        tickvals=list(lanes.first.values()), ticktext=list(lanes.first),
+        tickvals=list(lanes.first.values()), ticktext=[*map(_literal, lanes.first)],
         range=[lanes.count - 0.5, -0.5], showgrid=False, zeroline=False, row=1,
     )  # fmt: skip

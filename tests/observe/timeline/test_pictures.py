@@ -92,3 +92,29 @@ def test_a_run_of_which_nothing_is_known(stream: Timeline) -> None:
     empty = Timeline("a run", "seconds", 0.4, stream.hosts, {}, [])
     assert png.draw(empty)
     assert "a run" in html.draw(empty)
+
+
+def test_text_from_clients_is_not_markup(
+    browser: webdriver.Chrome,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    text = "<a href='#x'>v</a> &amp; %{x} $\\frac$"
+    happened = [
+        events.event(text, "witness", f"bar {text}", 0, 10),
+        events.event(text, "kill", f"mark {text}", 5),
+    ]
+    timeline = Timeline(text, text, 10, [text], {}, happened, text)
+    assert png.draw(timeline)
+    page = tmp_path / "timeline.html"
+    page.write_text(html.draw(timeline))
+    browser.get(page.as_uri())
+    poll(lambda: browser.find_elements("css selector", ".textpoint"), 60)
+    browser.execute_script(
+        "Plotly.Fx.hover(document.querySelector('.js-plotly-plot'), {xval: 5}, 'xy')"
+    )
+    shown = "return [...document.querySelectorAll(arguments[0])].map(e => e.textContent).join()"
+    poll(lambda: f"mark {text}" in browser.execute_script(shown, ".hoverlayer text"), 60)
+    for selector in (".gtitle", ".xtitle", ".ytick", ".textpoint"):
+        assert text in browser.execute_script(shown, selector)
+    assert f"bar {text}" in browser.execute_script(shown, ".hoverlayer text")
+    assert browser.find_elements("css selector", "svg a") == []
