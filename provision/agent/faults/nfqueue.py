@@ -2,8 +2,8 @@
 
 The packets stay in the kernel, and only their IDs are sent to us over netlink (see
 linux/netfilter/nfnetlink_queue.h). As with netem, each packet's delay is drawn uniformly from the
-configured delay plus or minus the jitter. Once LIMIT packets are waiting, new packets pass through
-without delay.
+configured delay plus or minus the jitter. Also as with netem, packets that do not fit in the queue
+are dropped, so that none can arrive early.
 """
 
 import heapq
@@ -35,7 +35,7 @@ REQUEST, ACK = 1, 4  # message flags
 COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5  # attributes of CONFIG
 VERDICT_HEADER = 2  # the attribute of VERDICT
 BIND, COPY_META, ACCEPT = b"\1\0\0\0", b"\0\0\0\0\1", b"\0\0\0\1"
-FAIL_OPEN, GSO = 1, 4  # a full queue drops nothing; large packets stay whole
+FAIL_OPEN, GSO = 1, 4  # queue flags: accept packets when full; keep large packets whole
 
 
 class PacketQueue:
@@ -47,7 +47,7 @@ class PacketQueue:
         for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
             with suppress(PermissionError):  # only real root can exceed net.core.rmem_max
                 self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
-        flags = (FAIL_OPEN | GSO).to_bytes(4)
+        flags = GSO.to_bytes(4)
         settings = {COMMAND: BIND, PARAMETERS: COPY_META, MASK: flags, FLAGS: flags}
         for self.number in random.sample(NUMBERS, 20):  # until one is free
             self.socket.send(self._message(CONFIG, settings | {MAX_LENGTH: LIMIT.to_bytes(4)}, ACK))
@@ -75,7 +75,9 @@ class PacketQueue:
 
         The kernel drops any packets that are still in a queue when it closes.
         """
-        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))  # stop queueing new packets
+        flag = FAIL_OPEN.to_bytes(4)  # with a length of 0, this lets new packets pass
+        self.socket.send(self._message(CONFIG, {MASK: flag, FLAGS: flag}))
+        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))
         for start in range(0, len(held), BATCH):
             self.accept(held[start : start + BATCH])
         while packets := self.arrived():

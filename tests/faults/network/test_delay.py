@@ -14,6 +14,7 @@ from datetime import timedelta
 
 import pytest
 
+from provision.agent.faults.tc import LIMIT
 from provision.agent.records.records import Records
 from provision.doctor.trials import NETEM
 from tests.end_to_end.support import inside
@@ -100,6 +101,20 @@ def test_only_the_named_way_and_port_wait_until_healing(without_netem: TestClust
         heal(cluster)
         receiver.settimeout(SOON)
         assert receiver.recv(8) == b"held"
+
+
+def test_packets_that_overflow_the_queue_do_not_arrive_early(without_netem: TestCluster) -> None:
+    cluster = without_netem
+    partition(cluster, one_way="h1:h2", port=PORT, delay=30, unmeasured=True)
+    os.kill(holder(cluster), signal.SIGSTOP)
+    with wire(cluster, "h1", "h2") as (sender, receiver):
+        for _ in range(LIMIT + 1000):
+            sender.send(b"x")
+        assert passes(cluster, "h1", "h2", PORT + 1)
+        receiver.settimeout(0)
+        with pytest.raises(BlockingIOError):
+            receiver.recv(8)
+    heal(cluster)
 
 
 def test_a_link_is_whole_once_its_process_is_killed(without_netem: TestCluster) -> None:
