@@ -63,7 +63,8 @@ def heal(
         if not ids and capabilities(inventory).has_firewall:
             _remove_restored_rules(hosts, report, by_host)
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
-            ports = {inventory.redis.port, *(port for _, f in ended for port in f["ports"])}
+            ports = {port for _, f in ended for port in f["ports"]}
+            ports |= {inventory.redis.port} if ports else set()  # without any, use the defaults
             _check_connectivity(hosts, report, sorted(ports), by_host)
     return report
 

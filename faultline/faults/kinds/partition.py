@@ -168,12 +168,12 @@ def _measure(
     """
     inventory = hosts.inventory
     ports = spec.ports or (inventory.redis.port,)
-    rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, ports)
+    rows, failed = reachability.matrix(hosts, CONNECT_TIMEOUT, spec.ports)
     report.succeeded(failed)
     report.answer["reachability"] = reachability.reached_by_host(rows)
     title = "Measured reachability" if capabilities(inventory).has_firewall else "Reachability"
     scope = "from each host's workers" if inventory.cluster.counting else "between hosts"
-    report.say(f"{title} {scope}:")
+    report.say(f"{title} {scope} (within {CONNECT_TIMEOUT:g} s):")
     for line in reachability.matrix_lines(rows):
         report.say(f"  {line}")
     if time.monotonic() >= until:

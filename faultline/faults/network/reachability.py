@@ -1,13 +1,15 @@
 """Measure which hosts can reach each other by connecting to Redis as the worker user.
 
 A connection succeeds only if packets flow in both directions. If a host refuses a connection on a
-port where Redis is not expected to be listening, the host still counts as reachable.
+port where Redis is not expected to be listening, the host still counts as reachable. A
+remote host without Redis may have that port firewalled, so its programs' ports are tried too.
 """
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Container, Iterable
+from collections.abc import Container, Sequence
 
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
@@ -20,20 +22,35 @@ ANSWER_SECONDS = 1.5
 #: How long to wait for all hosts to become reachable.
 PROOF_SECONDS = 6.0
 REDIS_DOWN = "Redis is not running (connection refused). Run `fab status` to see why."
+NO_ANSWER = "no answer (the link is blocked or very slow, or a firewall drops the port)"
 
 #: One host's results. Maps each `column` name to the reason it is unreachable, or "" if reachable.
 Row = dict[str, str]
 
 
-def probe(inventory: Inventory, host: Host, seconds: float, ports: Iterable[int] = ()) -> Probe:
+def probe(inventory: Inventory, host: Host, seconds: float, ports: Sequence[int] = ()) -> Probe:
     """Build a request to probe the given ports (by default, the Redis port) on every host."""
-    numbers = tuple(ports) or (inventory.redis.port,)
     return Probe(
-        targets=[f"{peer.address}:{port}" for peer in inventory.hosts for port in numbers],
+        targets=[
+            f"{peer.address}:{port}"
+            for peer in inventory.hosts
+            for port in ports or _default_ports(inventory, peer)
+        ],
         seconds=seconds,
         user=inventory.worker_user,
         cuts="" if capabilities(inventory).has_firewall else cuts_folder(inventory.folder(host)),
     )
+
+
+def _default_ports(inventory: Inventory, host: Host) -> list[int]:
+    """Return the ports on which any answer shows that a host is reachable."""
+    ports = [inventory.redis.port]
+    if not (capabilities(inventory).is_local or host in inventory.redis_hosts):
+        checks = (program.on(host.name).ready for program in inventory.programs_of(host))
+        ports += [
+            int(found[1]) for one in checks if (found := re.match(r"(?:tcp|http):(\d+)", one))
+        ]
+    return list(dict.fromkeys(ports))
 
 
 def column(inventory: Inventory, host: str, port: int) -> str:
@@ -44,32 +61,33 @@ def column(inventory: Inventory, host: str, port: int) -> str:
     return host if port == inventory.redis.port else f"{host}:{port}"
 
 
-def of_probe(inventory: Inventory, answers: dict[str, str]) -> Row:
+def of_probe(inventory: Inventory, answers: dict[str, str], ports: Sequence[int] = ()) -> Row:
     """Convert a host's probe results into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
-    found = {}
+    found: Row = {}
     for target, answer in answers.items():
         address, _, port = target.rpartition(":")
-        name = column(inventory, hosts[address].name, int(port))
+        name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
         has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
-        found[name] = _reason(answer, has_redis)
+        if found.get(name) != "":
+            found[name] = _reason(answer, has_redis)
     return found
 
 
 def matrix(
-    hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Iterable[int] = ()
+    hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure the reachability matrix. Return its rows and any errors, both keyed by host."""
     inventory = hosts.inventory
 
     def row(host: Host) -> Row:
-        return of_probe(inventory, hosts.call(host, probe(inventory, host, seconds, ports)))
+        return of_probe(inventory, hosts.call(host, probe(inventory, host, seconds, ports)), ports)
 
     return split_results(hosts.each(row))
 
 
 def await_connectivity(
-    hosts: Hosts, ports: Iterable[int] = (), stopped: Container[str] = ()
+    hosts: Hosts, ports: Sequence[int] = (), stopped: Container[str] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure reachability until all hosts are connected or PROOF_SECONDS have passed.
 
@@ -126,4 +144,4 @@ def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
 def _reason(error: str, has_redis: bool) -> str:
     if error == "ECONNREFUSED":
         return REDIS_DOWN if has_redis else ""
-    return describe(error)
+    return NO_ANSWER if error == "ETIMEDOUT" else describe(error)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.faults.network import topology
+from faultline.faults.network import reachability, topology
 from faultline.faults.network.iptables_rules import affected_hosts
 from faultline.faults.network.options import PartitionOptions, parse_partition
 from provision.inventory.model import Inventory
@@ -104,3 +104,15 @@ def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
     alone = write_inventory(tmp_path / "inventory.toml", document).inventory
     with pytest.raises(UsageError, match="--links solo:solo"):
         parse_partition(alone, PartitionOptions())
+
+
+def test_a_firewalled_redis_port_does_not_hide_a_host_without_redis(tmp_path: Path) -> None:
+    inventory = written(
+        tmp_path,
+        1,
+        cluster={"name": "options", "connection": "ssh", "counting": False},
+        programs=[{"name": "node", "command": "sleep 1", "ready": "http:7000/health"}],
+    )
+    targets = reachability.probe(inventory, inventory.hosts[0], 1).targets
+    answers = {one: "" if one.endswith(":7000") else "ETIMEDOUT" for one in targets}
+    assert reachability.of_probe(inventory, answers) == {"h1": ""}
