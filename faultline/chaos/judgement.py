@@ -99,6 +99,8 @@ def lines(judged: Judgement) -> list[str]:
         texts.append("  skipped  what your clients saw (check it with `fab record-history`)")
     if has_work:
         texts += Evidence.of_json(judged["evidence"]).lines(0)
+    else:
+        texts += [f"note: {note}" for note in judged["evidence"]["notes"]]
     if "smallest" in judged:
         texts.append(f"smallest failing scenario: fab chaos --schedule {judged['smallest']}")
     return texts

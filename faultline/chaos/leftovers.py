@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, TypeVar, cast
 
 from faultline.dispatch.core_cluster import CoreCluster
+from faultline.faults.past_faults import WHILE_FULL, exit_lines
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History
 from faultline.tasks.command import Error
@@ -100,6 +101,11 @@ def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> 
                 for one in answer["exits"]
                 if one["host"] == name
             ]
+    for text in exit_lines(
+        answer.get("exits_while_full", ()), lambda at: f"{at - zero:.1f} s", WHILE_FULL
+    ):
+        with history.operation("work", "note", text):
+            pass
 
 
 def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:

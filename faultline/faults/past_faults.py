@@ -13,10 +13,15 @@ from provision.inventory.model import Host, Inventory
 from provision.reporting.formats import format_list, plural
 from provision.reporting.result import Listener, Result, reasons
 
+WHILE_FULL = "while the disk was full, which may or may not be the cause"
+
 
 class Faults(TypedDict):
+    """Recent faults and program exits. A full disk may or may not explain ``exits_while_full``."""
+
     faults: list[dict[str, Any]]
     exits: list[Exit]
+    exits_while_full: list[Exit]
     errors: dict[str, str]
 
 
@@ -24,30 +29,35 @@ def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[F
     since = time.time() - seconds
     with Hosts(inventory) as hosts:
 
-        def read(host: Host) -> tuple[list[dict[str, Any]], list[Exit]]:
+        def read(host: Host) -> tuple[list[dict[str, Any]], list[Exit], list[Exit]]:
             place = hosts.connector(host), inventory.folder(host)
-            return checked_history(*place, since), exits(*place, since)
+            return checked_history(*place, since), *exits(*place, since)
 
         by_host, failed = split_results(hosts.each(read))
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
     for name, reason in errors.items():
         listener.warn(f"{name}: {reason}")
-    found = sorted((f for of, _ in by_host.values() for f in of), key=lambda f: float(f["began"]))
-    ended = sorted((e for _, of in by_host.values() for e in of), key=lambda e: e["at"])
+    found = sorted((f for of, *_ in by_host.values() for f in of), key=lambda f: float(f["began"]))
+    ended = sorted((e for _, of, _ in by_host.values() for e in of), key=lambda e: e["at"])
+    full = sorted((e for *_, of in by_host.values() for e in of), key=lambda e: e["at"])
     where = " on the reachable hosts" if errors else ""
     none = [f"No faults in the last {seconds:g} s{where}."]
     texts = [*(lines(found, _time_of_day) or none), *exit_lines(ended, _time_of_day)]
-    return Result(Faults(faults=found, exits=ended, errors=errors), texts, reasons(errors))
+    texts += exit_lines(full, _time_of_day, WHILE_FULL)
+    answer = Faults(faults=found, exits=ended, exits_while_full=full, errors=errors)
+    return Result(answer, texts, reasons(errors))
 
 
 def _time_of_day(at: float) -> str:
     return time.strftime("%H:%M:%S", time.localtime(at))
 
 
-def exit_lines(ended: Iterable[Exit], clock: Callable[[float], str]) -> list[str]:
+def exit_lines(
+    ended: Iterable[Exit], clock: Callable[[float], str], cause: str = "not caused by a fault"
+) -> list[str]:
     """Format one line per program exit, using `clock` to format Unix timestamps."""
     return [
-        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']} (not caused by a fault)"
+        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']} ({cause})"
         for one in ended
     ]
 

@@ -51,10 +51,10 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[dic
     return history(connector, folder, since)
 
 
-def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
-    """List the unexpected program exits on a host at or after ``since``, oldest first.
+def exits(connector: Connector, folder: str, since: float) -> tuple[list[Exit], list[Exit]]:
+    """List the program exits on a host at or after ``since``, oldest first.
 
-    Exits during a fill-disk fault are attributed to that fault and left out.
+    Return the unexpected exits, and separately those that a full disk may have caused.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
@@ -66,7 +66,8 @@ def exits(connector: Connector, folder: str, since: float) -> list[Exit]:
         for fault in faults
         if fault["fault"] == "fill-disk"
     ]
-    return [one for one in found if not any(begin <= one["at"] <= end for begin, end in full)]
+    while_full = [one for one in found if any(begin <= one["at"] <= end for begin, end in full)]
+    return [one for one in found if one not in while_full], while_full
 
 
 def _read(connector: Connector, folder: str, name: str) -> str:

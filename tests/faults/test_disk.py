@@ -180,7 +180,9 @@ def test_a_full_disk_refuses_writes_until_it_is_freed(cluster: TestCluster) -> N
     cluster.fab("wait-ready")
     os.kill(ended := cluster.programs("h2")["node"], signal.SIGHUP)  # as if by a failed write
     poll(lambda: cluster.programs("h2").get("node", ended) != ended)
-    assert cluster.json("faults")["exits"] == []
+    past = cluster.json("faults")
+    assert past["exits"] == []
+    assert "killed by SIGHUP" in [one["text"] for one in past["exits_while_full"]]
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
         write(file(cluster, "h2", "large"), bytes(1 << 20))
     write(file(cluster, "h1", "large"), bytes(1 << 20))
