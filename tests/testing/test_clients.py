@@ -231,6 +231,24 @@ def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
         pass
 
 
+def test_values_that_cannot_reach_a_client_are_reported(cluster):
+    leader = {"name": "h1"}
+
+    def client(history, host):
+        with history.write("leader", leader["name"]):
+            pass
+
+    with pytest.warns(UserWarning, match="changed leader"), cluster.clients(client, hosts="h1"):
+        leader["name"] = "h2"
+    original, settings.DB = settings.DB, redis.Redis(db=2)
+    try:
+        error = pytest.raises(faultline.Error, match=r"settings\.DB cannot be pickled")
+        with error, cluster.clients(lambda history, host: settings.DB.ping, hosts="h1"):
+            pass
+    finally:
+        settings.DB = original
+
+
 def test_clients_can_be_paused_and_killed(cluster):
     def started(client):
         return sum(one.process == client for one in operations(history))

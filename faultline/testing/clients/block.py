@@ -26,6 +26,7 @@ from faultline.testing.clients.process import (
 from faultline.testing.clients.saving import run_name, save_run
 from faultline.testing.clients.stages import ClientError, Stages
 from faultline.testing.clients.state.capture import Modules
+from faultline.testing.clients.state.changes import warning_of_changes
 from faultline.testing.clients.state.snapshot import dumps
 from provision.connect.factory import connect_from_outside
 from provision.host.programs import isolation
@@ -93,7 +94,8 @@ def clients(
                     ends.callback(client.end)
                     client.start(_enter(inventory, host), faults.targets[name], shared)
                 stages.begin()
-                yield history
+                with warning_of_changes(function):
+                    yield history
                 stages.finish()
         except Exception as error:
             for client in running:

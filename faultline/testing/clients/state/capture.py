@@ -20,6 +20,7 @@ from faultline.testing.clients.state.snapshot import (
     is_a,
     origin_of,
     parts_of,
+    settings_of,
     try_dumps,
 )
 from provision.build.cache import PACKAGES
@@ -86,6 +87,8 @@ class Modules:
         if id(value) not in self._seen:
             taken = Snapshot(id(value), origin_of(value), self._pickled(value))
             self._seen[id(value)] = value, taken
+            if taken.pickled is None:
+                taken.settings = settings_of(value)
             if not is_a(value, (ModuleType, EnumType)):
                 in_place = is_a(value, DEFINITIONS) or taken.pickled is None
                 self._fill(taken, value, self._safe_parts(value) if in_place else {})

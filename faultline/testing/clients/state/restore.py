@@ -14,6 +14,7 @@ from faultline.testing.clients.state.snapshot import (
     is_a,
     origin_of,
     parts_of,
+    settings_of,
     try_dumps,
 )
 
@@ -76,10 +77,17 @@ class Restorer:
         self._values[snapshot.identity] = self._updated[id(own)] = own
         with suppress(AttributeError, TypeError, IndexError):
             self.update(own, snapshot, name)
-            if is_a(own, DEFINITIONS) or snapshot.pickled in (None, try_dumps(own)):
+            if is_a(own, DEFINITIONS) or _matches(own, snapshot):
                 return True
         del self._values[snapshot.identity], self._updated[id(own)]
         return False
+
+
+def _matches(own: Any, snapshot: Snapshot) -> bool:
+    """Return True if a value equals the test's or, if it is unpicklable, has the same settings."""
+    if snapshot.pickled is not None:
+        return snapshot.pickled == try_dumps(own)
+    return all(snapshot.settings.get(path, one) == one for path, one in settings_of(own).items())
 
 
 def _assign(target: Any, key: Any, value: Any) -> None:

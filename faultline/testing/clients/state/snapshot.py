@@ -23,6 +23,8 @@ HIDDEN: dict[type, tuple[str, ...]] = {
     classmethod: ("__func__",),
     partial: ("func", "args", "keywords"),
 }
+#: The names under which libraries keep the server that a connection leads to.
+SETTINGS = ("host", "port", "db", "database", "url", "base_url", "dsn")
 
 
 @dataclass(eq=False)
@@ -35,6 +37,7 @@ class Snapshot:
     - ``parts``: snapshots of its attributes or items, if it has to be updated in place. None marks
       a part that the test has deleted.
     - ``patched``: the keys of the parts that the test has patched.
+    - ``settings``: the result of `settings_of`, if the value cannot be pickled.
     """
 
     identity: int
@@ -42,6 +45,7 @@ class Snapshot:
     pickled: bytes | None
     parts: dict[Any, Snapshot | None] = field(default_factory=dict)
     patched: frozenset[Any] = frozenset()
+    settings: dict[str, Any] = field(default_factory=dict)
 
 
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
@@ -111,3 +115,14 @@ def parts_of(value: Any) -> dict[Any, Any]:
             with suppress(ValueError):  # the variable is unassigned
                 parts[number] = cell.cell_contents
     return parts
+
+
+def settings_of(value: object, depth: int = 3) -> dict[str, Any]:
+    """Find a connection's SETTINGS in its public attributes, and return them by path."""
+    found = {}
+    for name, part in parts_of(value).items() if depth and not is_a(value, DEFINITIONS) else ():
+        if name in SETTINGS and is_a(part, (str, int)):
+            found[name] = part
+        elif is_a(name, str) and not name.startswith("_"):
+            found |= {f"{name}.{path}": one for path, one in settings_of(part, depth - 1).items()}
+    return found
