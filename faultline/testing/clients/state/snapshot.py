@@ -118,11 +118,11 @@ def parts_of(value: Any) -> dict[Any, Any]:
 
 
 def settings_of(value: object, depth: int = 3) -> dict[str, Any]:
-    """Find a connection's SETTINGS in its public attributes, and return them by path."""
+    """Find a connection's SETTINGS in its attributes, and return them by path."""
     found = {}
     for name, part in parts_of(value).items() if depth and not is_a(value, DEFINITIONS) else ():
         if name in SETTINGS and is_a(part, (str, int)):
             found[name] = part
-        elif is_a(name, str) and not name.startswith("_"):
+        elif is_a(name, str):
             found |= {f"{name}.{path}": one for path, one in settings_of(part, depth - 1).items()}
     return found
