@@ -107,10 +107,11 @@ def test_the_hint_for_a_single_host_uses_its_name(tmp_path: Path) -> None:
 
 
 def test_a_firewalled_redis_port_does_not_hide_a_host_without_redis(tmp_path: Path) -> None:
+    (tmp_path / "keys").touch()
     inventory = written(
         tmp_path,
         1,
-        cluster={"name": "options", "connection": "ssh", "counting": False},
+        cluster={"name": "options", "connection": "ssh", "counting": False, "known_hosts": "keys"},
         programs=[{"name": "node", "command": "sleep 1", "ready": "http:7000/health"}],
     )
     targets = reachability.probe(inventory, inventory.hosts[0], 1).targets
