@@ -20,9 +20,12 @@ FORMATS = ("png", "svg")
 
 def draw(result: Result, folder: Path) -> None:
     """Save a result's chart as both PNG and SVG."""
-    figure = _speed_up(result) if result.speed_up else _bars(result)
-    for suffix in FORMATS:
-        figure.savefig(folder / f"{result.name}.{suffix}")
+    from matplotlib import rc_context  # noqa: PLC0415 - slow to import
+
+    with rc_context({"text.parse_math": False}):  # a user's label may contain $
+        figure = _speed_up(result) if result.speed_up else _bars(result)
+        for suffix in FORMATS:
+            figure.savefig(folder / f"{result.name}.{suffix}")
 
 
 def _bars(result: Result) -> Figure:

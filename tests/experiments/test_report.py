@@ -56,3 +56,8 @@ def test_a_stored_result_is_not_reused_for_more_runs_or_another_seed() -> None:
     assert not replace(usual, chose_runs=True).accepts(CRASHES)
     assert not replace(usual, chose_seed=True).accepts(CRASHES)
     assert Plan(Path(), True, 3, 1, chose_runs=True, chose_seed=True).accepts(CRASHES)
+
+
+def test_a_dollar_sign_in_a_label_is_not_math(tmp_path: Path) -> None:
+    report.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
+    assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
