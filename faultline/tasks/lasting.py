@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 #: Every key that a `Fault` can contain (see faults/answers.py).
 Key = Literal[
-    "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed",
+    "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed", "vanished",
     "id", "seconds", "cuts", "links", "firewall", "left_open", "reachability", "round_trip_ms",
 ]  # fmt: skip
 #: The faults that are held by open `with` blocks, by `id()`.
@@ -33,6 +33,7 @@ class Fault(dict[Key, Any]):
         self._cluster, self._began = cluster, began
         faults = [] if self.get("dry_run") else self.get("faults", [])
         self._parts: list[Lasting] = faults
+        self._vanished: dict[tuple[str, str], str] = {}  # the reasons, by fault ID and host
         self._released: list[Lasting] = []  # the parts that the caller's own commands have ended
 
     def __enter__(self) -> Self:
@@ -54,14 +55,21 @@ class Fault(dict[Key, Any]):
     ) -> None:
         """Heal the fault.
 
-        Raises Error if that fails, or if the fault expired or was ended by someone else during the
-        block. The test did not run under the conditions that it asked for, so it must not pass.
+        Raises Error if that fails, or if the fault expired, disappeared or was ended by someone
+        else during the block. The test did not run under the conditions that it asked for, so it
+        must not pass.
         """
         __tracebackhide__ = True
         lasted = time.monotonic() - self._began
         early = [part for part in self.end() if part not in self._released]
         if error is not None or not early:
             return
+        for part in early:
+            if reason := self._vanished.get((part["id"], part["host"])):
+                raise Error(
+                    f"The fault {part['id']} on {part['host']} ended before the block finished,"
+                    f" because {reason}. Make sure that nothing else is changing this host."
+                )
         if lasted > (limit := min(part["seconds_left"] for part in early)):
             raise Error(
                 f"The fault expired after {limit:g} s, before the block finished."
@@ -89,6 +97,7 @@ class Fault(dict[Key, Any]):
             # Links may be down for other reasons, such as the partition of an outer block.
             if error.exit_code != 1 or "not_healed" in answer or "healed" not in answer:
                 raise
+        self._vanished = {(f["id"], f["host"]): f["reason"] for f in answer.get("vanished", ())}
         ended = {(fault["id"], fault["host"]) for fault in answer["healed"]}
         self._released += [part for part in self._parts if (part["id"], part["host"]) in ended]
         return [part for part in self._parts if (part["id"], part["host"]) not in ended]

@@ -167,12 +167,15 @@ function showLinks(status) {
   });
 }
 
-function showFaults(faults) {
+function showFaults({faults, vanished}) {
   const rows = faults.map((one) => {
     const left = one.stale ? "stale" : `${Math.round(one.seconds_left)} s left`;
     const target = one.id === one.target ? one.host : `${one.host} ${one.target}`;
     return make("li", `${target}: ${one.text}, ${left}`);
   });
+  for (const one of vanished) {
+    rows.push(make("li", `${one.host}: ${one.text}, ended early because ${one.reason}`));
+  }
   element("faults").replaceChildren(...(rows.length ? rows : [make("li", "none", "weak")]));
 }
 
@@ -277,7 +280,7 @@ function show(status) {
   showWords(status.top);
   showWorkers(status);
   showLinks(status);
-  showFaults(status.faults);
+  showFaults(status);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
   if (points.length > 300) points.shift();

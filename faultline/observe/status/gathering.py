@@ -86,6 +86,8 @@ class Status(TypedDict):
     - ``in_step``: True if the job is still counting, no replica is missing a split, and replicas
       with the same splits have the same digest.
     - ``faults``: the active faults.
+    - ``vanished``: the faults that should be active but have disappeared. Each entry has "id",
+      "host", "text" and "reason".
     - ``reachability``: {source: {destination: bool}}, measured as the worker user on each reachable
       host.
     """
@@ -104,6 +106,7 @@ class Status(TypedDict):
     planning: int | None
     errors: dict[str, Any]
     faults: list[dict[str, Any]]
+    vanished: list[dict[str, str]]
     reachability: dict[str, dict[str, bool]]
 
 
@@ -187,6 +190,13 @@ def compose(inventory: Inventory, answers: Mapping[str, Snapshot | HostError]) -
         "planning": max(state.get("planning") or 0 for state in states.values()) or None,
         "errors": errors(states.values()),
         "faults": faults,
+        "vanished": [
+            {"id": one["id"], "host": name, "text": one["text"], "reason": gone["reason"]}
+            for name, answer in answers.items()
+            if not isinstance(answer, HostError)
+            for one in answer["past_faults"]
+            if (gone := one.get("vanished")) and gone["until"] > answer["at"]
+        ],
         "reachability": reachability.reached_by_host(rows),
     }
 

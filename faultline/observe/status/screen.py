@@ -106,13 +106,14 @@ def _faults(status: Status) -> list[Text]:
         if fault["target"] == fault.get("id"):
             target, text = fault["id"], f"{fault['host']}: {text}"
         rows.setdefault(fault.get("id", target), (f"{target} ({left})", []))[1].append(text)
-    return [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
+    active = [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
+    return tables.vanished_lines(status) + active
 
 
 def _problems(status: Status) -> list[Text]:
     matrix = status["reachability"].items()
     cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
-    texts = [f"blocked links: {', '.join(cuts)}"] if cuts else []
+    texts = [f"blocked or very slow links: {', '.join(cuts)}"] if cuts else []
     errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
     texts += [f"checkpoint failed on {host}: {error}" for host, error in errors.items() if error]
     texts += status["unreadable"].values()

@@ -49,9 +49,11 @@ def render(status: Status) -> RenderableType:
     parts += map(_text, workers.lines(status["workers"], sys.stdout))
     if status["faults"]:
         parts.append(_faults(status["faults"]))
+    parts += vanished_lines(status)
     if any(not reached for row in status["reachability"].values() for reached in row.values()):
         who = "worker" if status["replicas"] else "host"
         parts.append(_reachability(who, status["reachability"]))
+        parts.append(_text("A link that is very slow is also shown as `no`.", style="dim"))
     slow = [name for name, host in status["hosts"].items() if host.get("kernel") == "python"]
     if slow:
         parts.append(
@@ -237,6 +239,13 @@ def _faults(faults: list[dict[str, Any]]) -> Table:
             left = _text("stale (run `fab provision`)", style="red")
         table.add_row(fault["host"], fault["target"], fault["text"], left)
     return table
+
+
+def vanished_lines(status: Status) -> list[Text]:
+    return [
+        _text(f"{one['host']}: {one['id']} ended early: {one['reason']}", style="red")
+        for one in status.get("vanished", ())
+    ]
 
 
 def _reachability(who: str, matrix: dict[str, dict[str, bool]]) -> Table:

@@ -228,6 +228,9 @@ def test_with_in_python_heals_at_the_end(cluster: TestCluster) -> None:
     with pytest.raises(faultline.Error, match="expired after 1 s"):  # noqa: SIM117
         with python.partition(isolate="h3", for_=1):
             poll(lambda: not records(cluster))
+    with pytest.raises(faultline.Error, match="firewall rules were removed"):  # noqa: SIM117
+        with python.partition(isolate="h3", unmeasured=True, for_="10m"):
+            cluster.connector("h1").run("iptables -w -F INPUT")
     # If no host has that name; expect the reason, and what was printed
     with pytest.raises(faultline.Error, match="Unknown host 'h9'") as refused:
         python.partition(isolate="h9")
@@ -248,7 +251,9 @@ def test_a_partition_that_vanishes_is_reported(
     name = partition(cluster, one_way="h1:h2", unmeasured=True, **options)["id"]
     cluster.connector(host).run(command)
     assert reason in cluster.fab("faults", "--last", "0").stdout
-    assert cluster.json("status")["faults"] == []
+    status = cluster.json("status")
+    assert (status["faults"], [one["id"] for one in status["vanished"]]) == ([], [name])
+    assert "ended early" in cluster.fab("status").stdout
     answer = heal(cluster)
     assert answer["healed"] == []
     assert [(one["id"], one["host"]) for one in answer["vanished"]] == [(name, host)]
