@@ -74,16 +74,17 @@ def faultline_cluster(
 
     Select the inventory with the `faultline_inventory` marker or ini option. Before each test, all
     faults are healed and your programs are restarted with empty directories. After the test, a
-    warning is issued if any of your programs exited unexpectedly.
+    warning is issued if any of your programs exited unexpectedly, or if a fault disappeared.
     """
     request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
     with session.test() as cluster:
         yield cast("Cluster", cluster)
-    if exits := session.exits():
-        # Users match the first three words in warning filters, so they must not change.
-        text = "\n".join(["A program ended unexpectedly:", *exits[:SHOWN_EXITS]])
-        if len(exits) > SHOWN_EXITS:
-            text += f"\nand {len(exits) - SHOWN_EXITS:,} more"
+    for heading, found in session.surprises().items():
+        if not found:
+            continue
+        text = "\n".join([heading, *found[:SHOWN_EXITS]])
+        if len(found) > SHOWN_EXITS:
+            text += f"\nand {len(found) - SHOWN_EXITS:,} more"
         line = (request.node.location[1] or 0) + 1
         warnings.warn_explicit(text, UserWarning, str(request.path), line)
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults.past_faults import exit_lines, lines
+from faultline.faults.past_faults import WHILE_FULL, exit_lines, lines
 from faultline.history.environment import Environment
 from faultline.history.recording import LOG, wall_clock
 from faultline.history.verdict import Verdict
@@ -65,11 +65,15 @@ class SessionCluster:
             Environment.current = None
             LOG.removeFilter(self._keep)
 
-    def exits(self) -> list[str]:
-        """Describe any unexpected program exits since the test started."""
-        if not self._inventory.programs:
-            return []
-        return exit_lines(self._past()["exits"], self._seconds)
+    def surprises(self) -> dict[str, list[str]]:
+        """Describe the unexpected program exits and vanished faults of the test, by heading."""
+        past = self._past()
+        vanished = [fault for fault in past["faults"] if "vanished" in fault]
+        # Users match the first three words in warning filters, so they must not change.
+        return {
+            "A program ended unexpectedly:": exit_lines(past["exits"], self._seconds),
+            "A fault ended early:": lines(vanished, self._seconds),
+        }
 
     def _past(self) -> dict[str, Any]:
         """Return the faults and program exits since the test started, plus any lookup errors."""
@@ -80,7 +84,10 @@ class SessionCluster:
             if "errors" in past
             else {"all hosts": past["error"]["message"]},
             "faults": [f for f in past.get("faults", ()) if (f["ended"] or inf) >= self._began],
-            "exits": [one for one in past.get("exits", ()) if one["at"] >= self._began],
+            **{
+                key: [one for one in past.get(key, ()) if one["at"] >= self._began]
+                for key in ("exits", "exits_while_full")
+            },
         }
 
     def _seconds(self, at: float) -> str:
@@ -106,6 +113,7 @@ class SessionCluster:
             past = self._past()
             texts = lines(past["faults"], self._seconds)
             texts += exit_lines(past["exits"], self._seconds)
+            texts += exit_lines(past["exits_while_full"], self._seconds, WHILE_FULL)
             texts += [f"could not query {name}: {why}" for name, why in past["errors"].items()]
             yield "faults during the test", "\n".join(texts) or "none"
             for run in self._environment.runs:

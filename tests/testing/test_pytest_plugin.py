@@ -126,6 +126,11 @@ def test_a_program_dies(faultline_cluster):
     while all(one["at"] < began for one in faultline_cluster.faults()["exits"]):
         assert time.time() < began + 60
 
+@store
+def test_a_fault_vanishes(faultline_cluster):
+    faultline_cluster.partition(isolate="h2", unmeasured=True, for_=600)
+    faultline_cluster.connection("h2").run("iptables -w -F INPUT", in_stream=False)
+
 def test_the_shipped_inventory(faultline_cluster):
     assert faultline_cluster.jobs()["jobs"] == []
 """
@@ -142,7 +147,8 @@ def test_markers_choose_inventories_and_nothing_passes_without_a_word(tmp_path: 
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_thin.py").write_text(THIN)
     done = run_pytest(tmp_path)
-    assert "= 4 passed" in done.stdout, done.stdout + done.stderr
+    assert "= 5 passed" in done.stdout, done.stdout + done.stderr
+    assert done.stdout.count("A fault ended early") == 1, done.stdout
     assert done.stdout.count("A program ended unexpectedly") == 1, done.stdout
     assert re.search(r"unexpectedly:\n +[\d.]+ s  h2 redis: killed by SIGKILL", done.stdout), (
         done.stdout
