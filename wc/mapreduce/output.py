@@ -22,7 +22,7 @@ from typing import Any, cast
 from wc.core.files.atomic_file import replacing, sync_folder
 from wc.core.files.printable import printable
 from wc.inputs import storage
-from wc.inputs.storage import listing, writing
+from wc.inputs.storage import listing, s3, writing
 
 PART, SUCCESS = "part-{:05}", "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
@@ -93,7 +93,11 @@ def _upload(folder: Path, url: str) -> None:
     if parts and SUCCESS in existing:
         raise _conflict(url, SUCCESS)
     for name, part in parts.items():
-        writing.upload(part, f"{url}/{name}")
+        try:
+            writing.upload(part, f"{url}/{name}")
+        finally:  # Even if this attempt succeeds, an earlier one may have been killed.
+            if part.stat().st_size > s3.CHUNK_BYTES:
+                s3.abort_uploads(f"{url}/{name}")
     writing.upload(b"", f"{url}/{SUCCESS}")
 
 

@@ -6,11 +6,13 @@ import os
 import re
 import secrets
 import threading
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import boto3
 import pytest
 from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.moto_server.werkzeug_app import create_backend_app
@@ -21,6 +23,7 @@ from werkzeug.serving import make_server
 from wc.inputs import storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
+from wc.inputs.storage import clients, writing
 from wc.jobs.reading import Reading
 from wc.mapreduce.output import digests, publish, require_available
 
@@ -156,6 +159,7 @@ def test_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None
     with pytest.raises(OSError, match=r"out/part-00002: .* 403 .* credentials"):
         publish(parts, url)
     assert bucket.contents() == ["out/part-00000", "out/part-00001"]
+    assert not BACKEND.get_bucket(bucket.name).multiparts
     bucket.refuse = lambda _: None
     bucket.put("out/_temporary-12ab34cd/0")  # left by a job that was killed
     require_available(url)
@@ -165,6 +169,29 @@ def test_interrupted_upload_can_be_repeated(bucket: Bucket, parts: Path) -> None
     for spelling in ("out", "out/", "/out"):
         with pytest.raises(FileExistsError):
             require_available(bucket.url(spelling))
+
+
+def test_uploads_left_by_a_killed_attempt_are_aborted(bucket: Bucket, parts: Path) -> None:
+    client = boto3.Session(region_name="us-east-1").client("s3")
+    for key in ("my out/part-00002", "other/part-00002"):
+        client.create_multipart_upload(Bucket=bucket.name, Key=key)
+    publish(parts, bucket.url("my out"))
+    uploads = client.list_multipart_uploads(Bucket=bucket.name)["Uploads"]
+    assert [upload["Key"] for upload in uploads] == ["other/part-00002"]
+
+
+def test_only_downloads_time_out_when_the_server_is_silent(
+    bucket: Bucket, parts: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """On a slow link, the server says nothing for as long as it takes to send it a chunk."""
+    monkeypatch.setenv("AWS_USER_AGENT", "mine")
+    monkeypatch.setattr(clients, "STALL_TIMEOUT", "1ms")
+    agents = set()
+    bucket.refuse = lambda request: agents.add(request.user_agent.string) or time.sleep(0.05)
+    writing.upload(parts / "part-00002", bucket.url("large"))
+    assert (bucket.contents(), agents) == (["large"], {"mine"})
+    options = clients.client_options("s3")
+    assert (options["timeout"], options["read_timeout"]) == ("1h", "1ms")
 
 
 @pytest.mark.parametrize("key", ["out", "out/notes", "out//x", "out/part-00001", "out/part-00003"])

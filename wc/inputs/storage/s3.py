@@ -1,4 +1,4 @@
-"""Check for S3 credentials, and list the directories that obstore cannot.
+"""Check for S3 credentials, and make the requests that obstore cannot.
 
 obstore rejects a whole page of a listing if it cannot represent one key, such as `logs//a.txt`.
 Resuming after that key would lose the ones before it, so this module requests the pages itself.
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
@@ -18,6 +19,8 @@ from urllib.parse import quote, unquote_plus, urlencode
 from wc.inputs.storage.errors import S3, is_anonymous, translate_errors
 
 TIMEOUT_SECONDS = 30
+#: obstore uses a multipart upload for files that are larger than this.
+CHUNK_BYTES = 5 << 20
 
 
 def require_credentials(url: str) -> None:
@@ -40,7 +43,7 @@ def list_directory(directory: str) -> Iterator[dict[str, Any]]:
     bucket, _, prefix = directory.partition("/")
     query = {"list-type": "2", "delimiter": "/", "prefix": prefix, "encoding-type": "url"}
     while True:
-        page = _download(_listing_url(bucket, urlencode(query, quote_via=quote)))
+        page = _request("GET", bucket, "", query)
         decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
         for item in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
             yield {"name": f"{bucket}/{decode(item.text or '')[:-1]}", "type": "directory"}
@@ -56,27 +59,44 @@ def list_directory(directory: str) -> Iterator[dict[str, Any]]:
             return
 
 
-def _signed_url(bucket: str, **options: Any) -> str:
+def abort_uploads(prefix: str) -> None:
+    """Discard the unfinished multipart uploads whose URLs start with ``prefix``, if allowed to.
+
+    S3 charges for them, and obstore leaves one behind if it is interrupted or a last chunk fails.
+    """
+    if not prefix.startswith(S3):
+        return
+    bucket, _, start = prefix.partition("://")[2].partition("/")
+    with suppress(OSError), translate_errors(prefix):
+        page = _request("GET", bucket, "", {"uploads": "", "prefix": start.lstrip("/")})
+        for upload in page.iterfind("{*}Upload"):
+            key, query = upload.findtext("{*}Key"), {"uploadId": upload.findtext("{*}UploadId")}
+            with suppress(OSError):
+                _request("DELETE", bucket, key, query)
+
+
+def _signed_url(bucket: str, method: str = "GET", **options: Any) -> str:
     store = import_module("obstore.store").S3Store(bucket, **options)
-    return str(import_module("obstore").sign(store, "GET", "", timedelta(minutes=15)))
+    return str(import_module("obstore").sign(store, method, "", timedelta(minutes=15)))
 
 
-def _listing_url(bucket: str, query: str) -> str:
+def _request_url(method: str, bucket: str, key: str, query: str) -> str:
     # Signing is the only way to learn the bucket's address from obstore.
     address = _signed_url(bucket, access_key_id="-", secret_access_key="-").partition("?")[0]  # noqa: S106
     if is_anonymous():
-        return f"{address}?{query}"
+        return f"{address}{key}?{query}"
     # obstore cannot add a query, but it signs "ENDPOINT/BUCKET/" whatever the bucket's name is.
     endpoint = address.removesuffix(f"/{bucket}/")
     name = "" if endpoint == address else bucket  # the bucket may be part of the host name
-    url = _signed_url(
-        f"{name}?{query}#", endpoint=endpoint.rstrip("/"), virtual_hosted_style_request=False
-    )
+    path = "/".join(filter(None, (name, key)))
+    options = {"endpoint": endpoint.rstrip("/"), "virtual_hosted_style_request": False}
+    url = _signed_url(f"{path}?{query}#", method, **options)
     return url.partition("#")[0]
 
 
-def _download(url: str) -> Any:
-    """Fetch an XML document and return its root element."""
+def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> Any:
+    """Send a request. For GET, return the root element of the XML document in the response."""
+    url = _request_url(method, bucket, quote(key), urlencode(query, quote_via=quote))
     # These are slow to import, and rarely needed.
     requests, ssl, xml = map(import_module, ("requests", "ssl", "xml.etree.ElementTree"))
     retry = requests.adapters.Retry(
@@ -86,7 +106,8 @@ def _download(url: str) -> Any:
     with requests.Session() as session:
         session.mount(url, requests.adapters.HTTPAdapter(max_retries=retry))
         try:
-            response = session.get(
+            response = session.request(
+                method,
                 url,
                 timeout=TIMEOUT_SECONDS,
                 proxies=proxies if proxies["http"] else None,
@@ -98,4 +119,4 @@ def _download(url: str) -> Any:
             ) from None
     if not response.ok:  # use obstore's wording, which translate_errors understands
         raise OSError(f"status code: {response.status_code} {response.reason}: {response.text}")
-    return xml.fromstring(response.content)
+    return xml.fromstring(response.content) if method == "GET" else None

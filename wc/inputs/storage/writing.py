@@ -2,26 +2,26 @@
 
 from __future__ import annotations
 
-import os
 import re
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-from wc.inputs.storage.clients import OBJECT_STORES, filesystem
+from wc.inputs.storage.clients import OBJECT_STORES, client_options, filesystem
 from wc.inputs.storage.errors import translate_errors
 
 #: The file that tests write access. It remains only if a store accepts it but will not delete it.
 PROBE = "_WRITE_TEST"
 WRONG_CHECKSUM = {"Content-MD5": "AAAAAAAAAAAAAAAAAAAAAA=="}
-#: Settings that obstore stops reading from the environment once it is given any client option.
-CONNECTION_SETTINGS = ("ALLOW_HTTP", "ALLOW_INVALID_CERTIFICATES", "PROXY_URL")
+#: Any usable link can send this many bytes before the request would count as stalled.
+SMALL_BYTES = 16 << 10
 
 
 def upload(content: Path | bytes, url: str) -> None:
     """Write a local file or bytes to a URL. Raises StorageError on failure."""
-    system, path = filesystem(url)
+    size = content.stat().st_size if isinstance(content, Path) else len(content)
+    system, path = filesystem(url, large_uploads=size > SMALL_BYTES)
     with translate_errors(url, "write to"):
         system.makedirs(path.rpartition("/")[0], exist_ok=True)
         if isinstance(content, Path):
@@ -53,10 +53,7 @@ def _passes_dry_run(system: Any, path: str) -> bool:
     may be unable to delete. False is inconclusive, because some stores ignore the checksum.
     """
     bucket, _, key = path.partition("/")
-    options: dict[str, object] = {"default_headers": WRONG_CHECKSUM}
-    for name in CONNECTION_SETTINGS:
-        if value := os.environ.get(f"{OBJECT_STORES[system.protocol]}_{name}"):
-            options[name.lower()] = value
+    options = {**client_options(system.protocol), "default_headers": WRONG_CHECKSUM}
     try:
         import_module("obstore.store").from_url(
             f"{system.protocol}://{bucket}", client_options=options, retry_config={"max_retries": 2}

@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from wc.core.messages import sentence
 from wc.inputs import storage
-from wc.inputs.storage import writing
+from wc.inputs.storage import s3, writing
 from wc.mapreduce import runs
 from wc.mapreduce.job import Counters, MapReduceJob
 from wc.mapreduce.output import PART
@@ -78,6 +78,7 @@ class StoredJob(MapReduceJob):
 
     def remove_stored_files(self) -> None:
         """Remove the job's files from the store, and print a warning if that fails."""
+        s3.abort_uploads(f"{self.url}/")
         try:
             system, path = storage.filesystem(self.url)
             with storage.translate_errors(self.url):
