@@ -84,8 +84,15 @@ class MapReduceJob:
         return load(source, self.workspace, self.arguments, self.reader, late_arguments=is_old)
 
     def __getstate__(self) -> dict[str, object]:
-        """Exclude the loaded app when pickling. Each process loads its own copy."""
-        return {name: value for name, value in vars(self).items() if name != "app"}
+        """Exclude the loaded app when pickling. Each process loads its own copy.
+
+        The folder is sent as a string, because a pickled Path depends on the version of Python.
+        """
+        state = {name: value for name, value in vars(self).items() if name != "app"}
+        return {**state, "folder": str(self.folder)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, folder=Path(state["folder"]))
 
     @property
     def output(self) -> Path:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import json
+import pickle
 import subprocess
 import sys
 from collections import Counter
@@ -415,3 +416,14 @@ def test_many_runs_of_tiny_pairs_need_little_memory(tmp_path: Path) -> None:
         [sys.executable, "-c", MERGE, tmp_path], capture_output=True, check=False
     )
     assert (merged.returncode, int(merged.stdout or 0)) == (0, 190 * 12_000), merged.stderr
+
+
+def test_a_pickled_job_does_not_depend_on_the_version_of_python(tmp_path: Path) -> None:
+    class Unpickler(pickle.Unpickler):
+        def find_class(self, module: str, name: str) -> Any:
+            assert module.startswith("wc."), "the standard library moves its classes"
+            return super().find_class(module, name)
+
+    [(_, split)] = Manifest(1 << 20, expand_all([__file__], Reading())).splits(1, 1)
+    job = MapReduceJob("app.py", "", {}, "lines", {"0": split}, 1, tmp_path)
+    assert Unpickler(BytesIO(pickle.dumps(job))).load() == job
